@@ -19,12 +19,12 @@ const CONFIG = `[server.auth]
 bcrypt_cost = 4
 allow_anonymous = true
 [queries]
-browser = ["src/**/*.ts"]
-backend = ["./src/*.server.ts", "*.py"]
+allowed = ["src/a.ts"]
+browser = ["./src/**/*.ts*"]
 `;
 const files = {
   'kalam.toml': CONFIG,
-  'src/a.ts': `const NOTES = '${NOTES}'; client.watch(NOTES);`,
+  'src/a.ts': `export const NOTES = '${NOTES}';`,
   'migrations/1_start.sql': `CREATE USER TABLE app.notes (id SERIAL PRIMARY KEY, body TEXT, n INT, scan FILE);
     CREATE FUNCTION app.add(word TEXT, times INT) RETURNS TEXT LANGUAGE sql AS $$
       INSERT INTO app.notes (body) VALUES (word) RETURNING repeat(body, times) $$`,
@@ -69,7 +69,7 @@ test('kalam dev enforces the list of the saved source, and prints each rejection
   assert.ok(dev.output.trim().split('\n').length <= 10, dev.output);
 
   // The first request after a save works, and the previous text no longer does.
-  p.write('src/a.ts', 'client.sql`SELECT body FROM app.notes WHERE n = ${1}`');
+  p.write('src/a.ts', "export const BODY = 'SELECT body FROM app.notes WHERE n = $1';");
   await client.sql`SELECT body FROM app.notes WHERE n = ${1}`;
   assert.deepEqual(listed(p), ['SELECT body FROM app.notes WHERE n = $1']);
   const rejected = [
@@ -79,7 +79,7 @@ test('kalam dev enforces the list of the saved source, and prints each rejection
   ];
   await Promise.all(rejected.map((request) => assert.rejects(request, /not an allowed statement/)));
   const [, entry] = await dev.prints(/^hint +Add this line to a migration: (.*)/m);
-  await dev.prints(/^unlisted SELECT id FROM app.notes.*\nhint .*kalam: allow/m);
+  await dev.prints(/^unlisted SELECT id FROM app.notes.*\nhint .*queries.allowed/m);
   p.write('migrations/3_insert.sql', entry);
   await p.run('kalam migrate');
   await client.insert('app.notes', { body: 'a' });
@@ -87,6 +87,11 @@ test('kalam dev enforces the list of the saved source, and prints each rejection
   await assert.rejects(client.call('app.fail', {}));
   await dev.prints(/^server .*the room is full/m);
   assert.equal(dev.output.match(/INSERT INTO/g)!.length, 1, dev.output);
+
+  // An error in a query file keeps the list.
+  p.write('src/a.ts', "export const BODY = 'SELECT body FROM ' + table;");
+  await dev.prints(/^allow +src\/a.ts:1: the string is concatenated\nhint +Write one literal/m);
+  await client.sql`SELECT body FROM app.notes WHERE n = ${1}`;
 });
 
 test('the check compares the development database with the migrations', async (t) => {
@@ -127,26 +132,19 @@ test('the check names each request that production would reject', async (t) => {
     'migrations/2_rooms.sql': `CREATE TABLE app.rooms (id INT PRIMARY KEY, name TEXT);
       CREATE POLICY everyone ON app.rooms USING (true); REVOKE UPDATE, DELETE ON app.rooms FROM authenticated;
       ALLOW UPDATE (name) ON app.rooms;`,
-    'src/b.ts': `client.sql\`DELETE FROM app.rooms WHERE id = \${1}\`;
-      client.sql('SELECT 1 FROM ' + table);
-      client.transaction(async (tx) => tx.sql\`SELECT 2\`);
-      createClient({ url, namespace: 'app' });
-      import { kalamDialect } from '@kalamdb/kysely';
-      client.sql('SELECT 3 FROM ' + table); // kalam: ignore
-      client.sql('SELECT 4; DELETE FROM app.missing');`,
-    'src/c.server.ts': "client.sql`DELETE FROM app.rooms WHERE id > 0`; client.sql('SELECT 4 FROM ' + table);",
+    'src/a.ts': `export const REMOVE = 'DELETE FROM app.rooms WHERE id = $1';
+      export const BOTH = ['SELECT 4',
+        'DELETE FROM app.missing'] as const;`,
+    'src/b.ts': 'backend.sql`DELETE FROM app.rooms WHERE id > 0`;\nbackend.sql`SELECT nonsense`',
   });
   const output = await p.run('kalam migrate --check', 1);
-  assert.deepEqual(output.match(/^(unlisted|unknown) +\S+/gm)!.sort(), [
-    ...[2, 3, 4, 5].map((line) => `unknown  src/b.ts:${line}:`),
-    'unlisted src/a.ts:1:',
-    'unlisted src/b.ts:1:',
-    'unlisted src/b.ts:7:',
-  ]);
-  assert.match(output, /src\/b.ts:1: .*DELETE privilege/);
-  assert.match(output, /src\/b.ts:7: .*app.missing/);
+  assert.deepEqual(output.match(/^unlisted +\S+/gm)!.sort(), ['unlisted src/a.ts:1:', 'unlisted src/a.ts:2:']);
+  assert.deepEqual(output.match(/(?<=^ERROR: )\S*src\S+/gm), ['src/a.ts:3:', './src/b.ts:2:', 'src/a.ts:1:']);
+  assert.match(output, /src\/a.ts:1: .*DELETE privilege/);
+  assert.match(output, /src\/a.ts:3: .*app.missing/);
   assert.match(output, /2_rooms.sql:3: .*users cannot use "ALLOW UPDATE \(name\) ON app.rooms"/);
 
+  p.write('src/a.ts', blocks('docs/reference/kalam-allow.md', 'js').replace('];', '] as const;'));
   p.write('src/b.ts', '');
   p.write('migrations/3_grant.sql', 'GRANT UPDATE ON app.rooms TO authenticated');
   await p.run(blocks(GUIDE, 'sh'));
@@ -154,30 +152,60 @@ test('the check names each request that production would reject', async (t) => {
   assert.match(await p.run('kalam migrate --check', 1), /^breaking ALLOW UPDATE \(name\) ON app.rooms/m);
 });
 
-test('the list has the browser queries and the marked ones, and is equal everywhere', async (t) => {
+test('the list has only the declarations of the query files, and is equal everywhere', async (t) => {
+  const config = (...paths: string[]) => CONFIG.replace('["src/a.ts"]', JSON.stringify(paths));
   const p = createProject(t, {
     ...files,
-    'src/a.ts': `const NOTES = '${NOTES}';\r\nclient.transaction([sql\`DELETE FROM app.notes\r\nWHERE id = \${1}\`]);`,
-    'src/wrapped.ts': "import { NOTES } from './a'; client.sql(NOTES); useRows(NOTES);",
-    'src/action.ts': "'use server'; client.sql`SELECT 6`",
-    'src/a.test.ts': "const SECRET = 'SELECT 1';",
-    'src/b.server.ts': "const SECRET = 'SELECT 2';\n// kalam: allow\nconst OWN = 'SELECT 3';",
-    'main.py': 'db.sql("SELECT 4")\n# kalam: allow\ndb.sql("SELECT 5")',
+    'kalam.toml': config('src/a.ts', 'queries.py'),
+    'src/a.ts': `export const NOTES = '${NOTES}';\r\nconst SECRET = 'SELECT 1';
+      export const CLEAR = [\`DELETE FROM app.notes\r\nWHERE id = $1\`] as const;`,
+    'queries.py': 'OWN = "SELECT 5"',
   });
   await p.run('kalam allow');
   const text = p.read('migrations/allowed.sql');
-  assert.deepEqual(listed(p).sort(), ['SELECT 3', 'SELECT 5', NOTES]);
-  assert.deepEqual(text.match(/auto_[a-z]+/g), ['auto_delete', 'auto_notes', 'auto_own', 'auto_select']);
+  assert.deepEqual(listed(p), [NOTES, 'SELECT 5']);
+  assert.deepEqual(text.match(/auto_[a-z]+/g), ['auto_clear', 'auto_notes', 'auto_own']);
 
-  // Neither paths nor line endings matter.
+  // Components, comments, server actions, paths and line endings do not matter.
+  p.write('src/page.tsx', "// kalam: allow\nexport const A = 'SELECT 2'; client.sql(A); client.sql`SELECT 3`");
+  p.write('src/action.ts', "function pay() { 'use server'; const GRANT = 'SELECT 6'; backend.sql(GRANT); }");
+  p.write('kalam.toml', config('queries.py', 'src/z.ts'));
   await p.run(`mv src/a.ts src/z.ts && sed -i 's/\\r//' src/z.ts && sed -i 's/$/\\r/' migrations/allowed.sql`);
   await p.run('kalam migrate --check && rm migrations/allowed.sql && kalam allow');
   assert.equal(p.read('migrations/allowed.sql'), text);
 
-  for (const pattern of ['src/*.{ts,tsx}', 'src', 'src/*.js']) {
-    p.write('kalam.toml', CONFIG.replace('src/**/*.ts', pattern));
-    assert.match(await p.run('kalam allow', 1), /has braces, or is a directory|no file matches/);
+  for (const [path, error] of Object.entries({
+    'src/*.ts': /line 5: queries.allowed must name each file without wildcards/,
+    'src/missing.ts': /src\/missing.ts/,
+    'src/page.tsx': /src\/page.tsx:1: a query file must end in/,
+    'src/action.ts': /src\/action.ts:1: a query file cannot contain "use server"/,
+  })) {
+    p.write('kalam.toml', config(path));
+    assert.match(await p.run('kalam allow', 1), error);
   }
+  assert.equal(p.read('migrations/allowed.sql'), text);
+});
+
+test('a project without query files keeps its list, and gets the steps to take', async (t) => {
+  const p = createProject(t, files);
+  await p.run('kalam allow');
+  const text = p.read('migrations/allowed.sql');
+  p.write('kalam.toml', CONFIG.replace(/^allowed.*/m, ''));
+  for (const command of ['kalam allow', 'kalam migrate --check']) {
+    assert.match(await p.run(command, 1), /no key queries.allowed, so .* is kept.*\nHINT: Move each query/);
+  }
+  const { dev, client } = await startDev(t, p);
+  await dev.prints(/^hint +Move each query/m);
+  await client.sql(NOTES);
+  assert.equal(p.read('migrations/allowed.sql'), text);
+  assert.deepEqual(
+    await p.run(`kalam --csv -c "SELECT value FROM system.settings WHERE name = 'security.user_statements'"`),
+    'value\nlisted\n',
+  );
+
+  await dev.stop();
+  assert.match(await p.run('rm migrations/allowed.sql; kalam allow', 1), /no key queries.allowed\nHINT: Export/);
+  await p.run('kalam migrate --check');
 });
 
 test('a release only adds entries, and an older release restores none', async (t) => {
@@ -185,8 +213,8 @@ test('a release only adds entries, and an older release restores none', async (t
   const p = createProject(t, {
     ...files,
     'kalam.toml': `${CONFIG}namespace = "app"`,
-    'src/a.ts': `createClient({ url, namespace: 'app' }); const LEAK = 'SELECT body FROM notes'; client.sql(LEAK);
-      client.watch('${NOTES}'); client.transaction([sql\`SELECT 1\`, sql\`SELECT 2\`])`,
+    'src/a.ts': `export const LEAK = 'SELECT body FROM notes'; export const NOTES = '${NOTES}';
+      export const BOTH = ['SELECT 1', 'SELECT 2'] as const;`,
   });
   assert.match(await p.run(migrate), /^warning .*allowed.sql is missing/m);
   await p.run(`kalam allow && kalam migrate --check && ${migrate} && mkdir old && cp -r kalam.toml migrations old`);
@@ -194,17 +222,23 @@ test('a release only adds entries, and an older release restores none', async (t
   await Promise.all([client.sql`SELECT body FROM notes`, client.preload(NOTES), client.watch(NOTES).ready()]);
 
   // The constant is renamed in a release that this server never gets.
-  p.write('src/a.ts', "const OWN = 'SELECT body FROM notes'; client.sql(OWN); client.sql`SELECT body FROM notes`");
+  p.write('src/a.ts', "export const OWN = 'SELECT body FROM notes'; export const SAME = 'SELECT body  FROM notes'");
   await p.run('kalam allow');
-  assert.equal(listed(p).length, 1);
+  assert.deepEqual(
+    p
+      .read('migrations/allowed.sql')
+      .match(/\S+auto_[a-z]+/g)!
+      .sort(),
+    ['"default".auto_own', 'app.auto_own'],
+  );
   p.write(
     'migrations/2_leak.sql',
     `DROP ALLOWED STATEMENT IF EXISTS ${/app.auto_own\w+/.exec(p.read('migrations/allowed.sql'))}`,
   );
   assert.match(await p.run('kalam migrate --check'), /^warning .*2_leak.sql drops the entry of this query/m);
-  p.write('src/a.ts', 'client.sql`SELECT n FROM notes`');
+  p.write('src/a.ts', "export const N = 'SELECT n FROM notes';");
   const output = await p.run(`kalam allow && kalam migrate --check >/dev/null && ${migrate}`);
-  assert.equal(output.match(/^older +auto_select/gm)!.length, 3);
+  assert.deepEqual(output.match(/(?<=^older +auto_)[a-z]+/gm), ['both', 'leak', 'notes', 'notes']);
   await client.transaction([sql`SELECT 1`, sql`SELECT 2`]);
   assert.match(await p.run(`cd old && ${migrate} --prune`), /skipped .* newer migrations/);
   await assert.rejects(client.sql`SELECT body FROM notes`, { sqlstate: '42501' });

@@ -8,7 +8,7 @@ import { createProject } from '../../tests/it/lib/project.js';
 import { Server } from '../../tests/it/lib/server.js';
 
 const root = resolve(import.meta.dirname, '../..');
-const PROJECT = '[types]\nts = "kalam.ts"\n[queries]\nbrowser = ["page.ts"]\n';
+const PROJECT = '[types]\nts = "kalam.ts"\n[queries]\nallowed = ["queries.ts"]\nbrowser = ["page.ts"]\n';
 const START = `CREATE NAMESPACE app;
 CREATE TYPE app.mood AS ENUM ('calm', 'glad');
 CREATE USER TABLE app.notes (id SERIAL PRIMARY KEY, body TEXT NOT NULL, mood app.mood, photo FILE, "Odd name" TEXT);
@@ -30,7 +30,12 @@ function setup(t: TestContext, files: Record<string, string>, env: Record<string
     },
     include: ['*.ts'],
   };
-  const common = { 'kalam.toml': PROJECT, 'tsconfig.json': JSON.stringify(tsconfig), 'migrations/1_start.sql': START };
+  const common = {
+    'kalam.toml': PROJECT,
+    'queries.ts': '',
+    'tsconfig.json': JSON.stringify(tsconfig),
+    'migrations/1_start.sql': START,
+  };
   const p = createProject(t, { ...common, ...files }, env);
 
   /** Returns the compiler's errors, each with its continuation lines. */
@@ -165,7 +170,7 @@ export async function run(client: Client<Schema>) {
 }`;
 
 test('the errors name what production needs, and --check replaces outdated types', async (t) => {
-  const p = setup(t, { 'page.ts': FEATURES });
+  const p = setup(t, { 'page.ts': FEATURES, 'queries.ts': "export const ALL = 'SELECT id, body FROM app.notes';" });
   await p.run('kalam allow && kalam migrate --check');
   const remedies = p.compile().map((error) => /"(ALLOW .*)"['>]/.exec(error)![1]);
   assert.equal(remedies.length, 5);

@@ -145,7 +145,6 @@ test('the generated types are current', async (t) => {
   const server = await startServer(t);
   for (const [format, path] of Object.entries({ ts: 'web/src/kalam.ts', python: 'backend/models.py' })) {
     const args = ['-p', String(server.port), 'types', '--format', format];
-    args.push(...(format === 'ts' ? ['--queries', join(template, 'web/src/*.ts*')] : []));
     assert.equal(read(path), String(execFileSync(cliBinary, args, { cwd: template, env: cleanEnv(server.dir) })));
   }
 });

@@ -32,17 +32,17 @@ add_files("assistant-python;assistant-typescript" assistant-python
     .env.example README.md migrations/0001_start.sql screenshot.png web/index.html web/package.json seed.sql
     web/src/Conversation.tsx web/src/Reply.tsx web/src/chat.ts web/src/parts.ts
     web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/icons.tsx
-    web/src/main.tsx web/src/style.css migrations/allowed.sql)
+    web/src/main.tsx web/src/queries.ts web/src/style.css migrations/allowed.sql)
 add_files("assistant-typescript;team-chat" assistant-typescript
-    backend/provider.ts backend/package.json backend/tsconfig.json deploy/backend.sh kalam.toml)
+    backend/provider.ts backend/package.json backend/tsconfig.json deploy/backend.sh)
 add_files(assistant-python assistant-python
     backend/database.py backend/prompt.py backend/protocol.py backend/provider.py backend/scripted.py backend/search.py
     backend/tools.py backend/main.py backend/models.py backend/requirements.txt deploy/backend.sh kalam.toml
-    web/src/kalam.ts)
+    backend/queries.py web/src/kalam.ts)
 add_files(assistant-typescript assistant-typescript
     backend/database.ts backend/main.ts backend/prompt.ts backend/protocol.ts backend/scripted.ts backend/search.ts
-    backend/tools.ts web/src/kalam.ts)
-add_files(team-chat team-chat seed.sql web/src/App.tsx
+    backend/queries.ts backend/tools.ts kalam.toml web/src/kalam.ts)
+add_files(team-chat team-chat kalam.toml seed.sql web/src/App.tsx
     .env.example README.md backend/main.ts migrations/0001_start.sql web/index.html web/package.json
     web/src/Composer.tsx web/src/Inbox.tsx web/src/Message.tsx web/src/Panels.tsx web/src/Room.tsx web/src/Unsaved.tsx
     web/src/client.ts web/src/icons.tsx web/src/kalam.ts web/src/main.tsx web/src/queries.ts web/src/style.css

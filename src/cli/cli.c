@@ -105,9 +105,7 @@ static int run(struct kl_cli *cli) {
     }
     bool ok;
     if (cli->options.types.wanted) {
-        bool is_listed = false;
-        ok = (cli->options.types.format != KL_TYPES_TS || kl_cli__project_is_listed(cli, &is_listed)) &&
-             kl_cli__types(cli, is_listed);
+        ok = kl_cli__types(cli);
     } else if (cli->options.copy.mode == KL_COPY_IMPORT) {
         ok = kl_cli__import(cli, &cli->options.copy);
     } else if (cli->options.copy.mode == KL_COPY_EXPORT) {

@@ -401,19 +401,14 @@ bool kl_cli__tail(struct kl_cli *cli, struct kl_slice topic);
 bool kl_cli__consume(
     struct kl_cli *cli); /* Runs --consume with the options in cli->options. Returns false on failure. */
 
-/* ---- cli/types/types.c: generation of type definitions ---- */
-/* Runs `kalam types`. If `is_listed` is true, the TypeScript types accept only the allowed operations. Returns false
- * after reporting an error. */
-bool kl_cli__types(struct kl_cli *cli, bool is_listed);
-
 /* ---- project.c: project commands ---- */
+/* Runs `kalam types`. In a project with listed statements, the TypeScript types accept only those. Returns false after
+ * reporting an error. */
+bool kl_cli__types(struct kl_cli *cli);
 /* Runs `kalam init`, `dev`, `migrate` or `allow`, and connects if necessary. Returns false after reporting an error. */
 bool kl_cli__project(struct kl_cli *cli);
 /* Returns the URL of the `kalam dev` that runs in the current project, or NULL. The caller frees it. */
 char *kl_cli__project_url(void);
-/* Sets *ret to true if there is a current project, and its browser can send only allowed statements. Returns false
- * after reporting an error. */
-bool kl_cli__project_is_listed(struct kl_cli *cli, bool *ret);
 
 /* ---- cli/copy/import.c: importing files ---- */
 /* Imports a file into a table. Returns false if the import failed or any row was rejected. */

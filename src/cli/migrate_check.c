@@ -163,6 +163,16 @@ static void warn_of_dropped(struct kl_cli *cli, const struct kl_migrations *file
 
 /* ---- the command ---- */
 
+/* Binds the first `n` queries with the rights of the connected account. Returns false after reporting new errors. */
+static bool bind_queries(struct kl_cli *cli, struct kl_types_query *queries, size_t n, const char *ns) {
+    struct kl_err err = {0};
+    size_t n_invalid = 0;
+    enum kl_rc rc = kl_types__describe(cli, &(struct kl_types_queries){queries, n}, ns, &n_invalid, &err);
+    return kl_project__ok(cli, rc, &err) && n_invalid == 0;
+}
+
+static bool needs_list(const struct kl_project *project) { return kl_project__is_listed(project) || project->has_list; }
+
 /* Reads the definitions of the running `kalam dev` into *ret, which stays NULL if there is none. */
 static bool read_development(struct kl_cli *cli, json_t **ret) {
     kl_autofree char *url = kl_project__dev_url(".");
@@ -179,25 +189,31 @@ static bool read_development(struct kl_cli *cli, json_t **ret) {
 static bool check_server(struct kl_cli *cli, const struct kl_project *project, const struct kl_local_server *server,
     struct kl_request_list *list, json_t *development) {
     __attribute__((cleanup(kl_migrations_deinit))) struct kl_migrations files = {0};
+    __attribute__((cleanup(kl_types__queries_deinit))) struct kl_types_queries queries = {0};
+    struct kl_err err = {0};
     /* The account precedes the migrations, whose triggers on auth.users could reject it. */
-    if (kl_project__execute(cli, "CREATE USER '" CHECK_USER "' WITH PASSWORD '%s'", server->password) < 0 ||
+    if (!kl_project__ok(cli, kl_types__read(project->query_files, project->patterns, &queries, &err), &err) ||
+        kl_project__execute(cli, "CREATE USER '" CHECK_USER "' WITH PASSWORD '%s'", server->password) < 0 ||
         !kl_migrate__apply(cli, &files)) {
         return false;
     }
     warn_of_dropped(cli, &files, list);
     bool ok = check_operations(cli, &files);
     ok &= development == NULL || kl_migrate__check_drift(cli, development);
-    ok &= kl_request_list_bind(list, cli, false) && kl_project__refresh_types(cli, project);
-    if (kl_project__is_listed(project) || kl_path_exists(KL_ALLOW_FILE)) {
+    ok &= bind_queries(cli, queries.all, queries.n, project->namespace_id) && kl_project__refresh_types(cli, project);
+    if (needs_list(project)) {
         const struct kl_allow_options options = {.n_migrations = SIZE_MAX, .is_quiet = true};
         ok &= kl_request_list_check(list, cli);
         ok &= kl_migrate__allow(cli, kl_buf_view(&list->text), &options);
     }
 
-    struct kl_err err = {0};
+    size_t n_declared = 0;
+    while (n_declared < queries.n && queries.all[n_declared].origin != KL_TYPES_FOUND) {
+        n_declared++;
+    }
     cli->local_token = false;
     return kl_project__ok(cli, kl_client_login(cli->client, CHECK_USER, server->password, &err), &err) &&
-           kl_request_list_bind(list, cli, true) && ok;
+           bind_queries(cli, queries.all, n_declared, project->namespace_id) && ok;
 }
 
 bool kl_migrate__check(struct kl_cli *cli, const struct kl_project *project) {
@@ -205,7 +221,7 @@ bool kl_migrate__check(struct kl_cli *cli, const struct kl_project *project) {
     struct kl_local_server server = {0};
     json_auto_t *development = NULL;
     struct kl_err err = {0};
-    bool ok = kl_project__ok(cli, kl_request_list_init(&list, project, &err), &err) &&
+    bool ok = (!needs_list(project) || kl_project__ok(cli, kl_request_list_init(&list, project, &err), &err)) &&
               read_development(cli, &development) && kl_local_server_start(&server, cli, project, NULL) &&
               check_server(cli, project, &server, &list, development);
     kl_local_server_stop(&server);

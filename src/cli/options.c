@@ -93,7 +93,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      status, --dry-run  list the applied and pending files, and change nothing\n"
                              "      resolve done|retry skip or repeat an interrupted statement, and continue\n"
                              "\n"
-                             "kalam allow: write the source code's queries to migrations/allowed.sql\n"
+                             "kalam allow: write the declared queries to migrations/allowed.sql\n"
                              "\n"
                              "kalam import: load a file or URL into a table; - is standard input\n"
                              "      --format FORMAT    csv, tsv, json, jsonl, parquet or text (PostgreSQL's\n"

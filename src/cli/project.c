@@ -74,13 +74,26 @@ static bool set_string(struct kl_project *p, const char *path, struct kl_slice t
 
 /* Returns the array for a key whose value is a list of strings, or NULL if there is no such key. */
 static json_t *list_of(const struct kl_project *p, const char *path) {
-    if (strcmp(path, "queries.browser") == 0) {
-        return p->browser;
-    }
-    if (strcmp(path, "queries.backend") == 0) {
-        return p->backend;
+    if (strcmp(path, "queries.browser") == 0 || strcmp(path, "queries.backend") == 0) {
+        return p->patterns;
     }
     return strcmp(path, "dev.services") == 0 ? p->services : NULL;
+}
+
+/* Stores queries.allowed. It has no wildcards, so that a new file cannot be opened to users by accident. */
+static enum kl_rc set_query_files(struct kl_project *p, const struct kl_toml *value, struct kl_err *err) {
+    json_decref(p->query_files);
+    p->query_files = json_array();
+    for (size_t i = 0; i < value->n_items; i++) {
+        const struct kl_slice path = value->items[i];
+        if (path.len == 0 || memchr(path.ptr, '*', path.len) != NULL || memchr(path.ptr, '?', path.len) != NULL) {
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "line %d: queries.allowed must name each file without wildcards, but has \"%.*s\"", value->line,
+                KL_FMT(path));
+        }
+        json_array_append_new(p->query_files, json_sprintf("%.*s", KL_FMT(path)));
+    }
+    return KL_OK;
 }
 
 /* Stores one key of kalam.toml in the project. */
@@ -97,6 +110,8 @@ static enum kl_rc visit_key(void *ctx, const char *path, const struct kl_toml *v
     }
     if (setting != NULL && value->type != KL_TOML_FLOAT && value->type != KL_TOML_TABLES) {
         put_setting(&p->server, setting, value);
+    } else if (strcmp(path, "queries.allowed") == 0 && value->type == KL_TOML_ARRAY) {
+        KL_TRY(set_query_files(p, value, l->err));
     } else if (list_of(p, path) != NULL && value->type == KL_TOML_ARRAY) {
         for (size_t i = 0; i < value->n_items; i++) {
             json_array_append_new(list_of(p, path), json_sprintf("%.*s", KL_FMT(value->items[i])));
@@ -109,7 +124,7 @@ static enum kl_rc visit_key(void *ctx, const char *path, const struct kl_toml *v
         return kl_fail(
             l->err, KL_E_TOO_LARGE, "line %d: too many commands (maximum %d)", value->line, KL_PROJECT_COMMANDS_MAX);
     }
-    if (json_array_size(p->browser) + json_array_size(p->backend) > KL_PROJECT_PATTERNS_MAX) {
+    if (json_array_size(p->patterns) > KL_PROJECT_PATTERNS_MAX) {
         return kl_fail(
             l->err, KL_E_TOO_LARGE, "line %d: too many patterns (maximum %d)", value->line, KL_PROJECT_PATTERNS_MAX);
     }
@@ -145,8 +160,7 @@ static void project_init(struct kl_project *p) {
         .run = json_object(),
         .env = json_object(),
         .services = json_array(),
-        .browser = json_array(),
-        .backend = json_array()};
+        .patterns = json_array()};
 }
 
 static void project_deinit(struct kl_project *p) {
@@ -155,8 +169,8 @@ static void project_deinit(struct kl_project *p) {
     json_decref(p->run);
     json_decref(p->env);
     json_decref(p->services);
-    json_decref(p->browser);
-    json_decref(p->backend);
+    json_decref(p->query_files);
+    json_decref(p->patterns);
     free(p->seed);
     free(p->app_url);
     free(p->namespace_id);
@@ -164,22 +178,29 @@ static void project_deinit(struct kl_project *p) {
     kl_buf_deinit(&p->server);
 }
 
-static bool load(struct kl_cli *cli, const char *path, struct kl_project *project) {
-    struct kl_buf text = {0};
+static bool load(struct kl_cli *cli, const char *dir, struct kl_project *project) {
+    kl_autofree char *path = kl_xprintf("%s/" PROJECT_FILE, dir), *list = kl_xprintf("%s/" KL_ALLOW_FILE, dir);
+    kl_auto_buf text = {0};
     struct kl_err err = {0};
+    project->has_list = kl_path_exists(list);
     bool ok = kl_file_read(path, KL_TOML_MAX_BYTES, &text, &err) == KL_OK &&
               kl_toml_parse(kl_buf_view(&text), visit_key, &(struct loader){project, &err}, &err) == KL_OK;
-    kl_buf_deinit(&text);
     return ok || kl_project__fail(cli, NULL, PROJECT_FILE ": %s", err.msg);
 }
 
-bool kl_cli__project_is_listed(struct kl_cli *cli, bool *ret) {
-    kl_autofree char *dir = find_project();
-    kl_autofree char *path = dir != NULL ? kl_xprintf("%s/" PROJECT_FILE, dir) : NULL;
+bool kl_cli__types(struct kl_cli *cli) {
+    kl_autofree char *dir = cli->options.types.format == KL_TYPES_TS ? find_project() : NULL;
     struct kl_project p;
     project_init(&p);
-    bool ok = path == NULL || load(cli, path, &p);
-    *ret = kl_project__is_listed(&p);
+    bool ok = dir == NULL || load(cli, dir, &p);
+
+    /* This command stays in the current directory, because its options have paths. */
+    for (size_t i = 0; dir != NULL && strcmp(dir, ".") != 0 && i < json_array_size(p.query_files); i++) {
+        const char *path = json_string_value(json_array_get(p.query_files, i));
+        kl_autofree char *full = kl_xprintf("%s%s", path[0] == '/' ? "" : dir, path);
+        json_array_set_new(p.query_files, i, json_string_nocheck(full));
+    }
+    ok = ok && kl_project__types(cli, &p);
     project_deinit(&p);
     return ok;
 }
@@ -198,7 +219,7 @@ bool kl_cli__project(struct kl_cli *cli) {
 
     struct kl_project p;
     project_init(&p);
-    bool ok = !found || load(cli, PROJECT_FILE, &p);
+    bool ok = !found || load(cli, ".", &p);
     if (ok && command == KL_PROJECT_ALLOW) {
         ok = kl_project__allow(cli, &p);
     } else if (ok) {

@@ -13,28 +13,32 @@
 #define KL_PROJECT_COMMANDS_MAX 16 /* maximum number of entries in [dev.setup], and in [dev.run] */
 #define KL_PROJECT_PATTERNS_MAX 16 /* maximum number of patterns in [queries] */
 
-/* The contents of kalam.toml. The JSON values are never NULL. */
+/* The contents of kalam.toml. The JSON values are not NULL, unless a comment says so. */
 struct kl_project {
-    json_t *types;             /* maps a format of `kalam types` to a path */
-    json_t *setup, *run;       /* map a name to a shell command */
-    json_t *env;               /* maps the name of an environment variable to its value for local servers */
-    json_t *services;          /* array of account names */
-    json_t *browser, *backend; /* arrays of the glob patterns in [queries] */
-    char *seed, *app_url;      /* NULL if not set */
-    char *namespace_id;        /* the namespace of the page's client, or NULL */
-    char *user_statements;     /* the value of server.security.user_statements, or NULL */
-    struct kl_buf server;      /* the [server] tables, as a configuration file for the server */
+    json_t *types;         /* maps a format of `kalam types` to a path */
+    json_t *setup, *run;   /* map a name to a shell command */
+    json_t *env;           /* maps the name of an environment variable to its value for local servers */
+    json_t *services;      /* array of account names */
+    json_t *query_files;   /* array of the paths in queries.allowed, or NULL without that key */
+    json_t *patterns;      /* array of the glob patterns in queries.browser and queries.backend */
+    bool has_list;         /* KL_ALLOW_FILE exists */
+    char *seed, *app_url;  /* NULL if not set */
+    char *namespace_id;    /* the namespace of the page's client, or NULL */
+    char *user_statements; /* the value of server.security.user_statements, or NULL */
+    struct kl_buf server;  /* the [server] tables, as a configuration file for the server */
 };
-/* Returns true if the project's users can run only listed statements. */
+/* Returns true if the project's users can run only listed statements. A project of version 0.1 has only the list. */
 static inline bool kl_project__is_listed(const struct kl_project *project) {
     const char *mode = project->user_statements;
-    if (json_array_size(project->browser) > 0) {
+    if (project->query_files != NULL || project->has_list) {
         return mode == NULL || strcmp(mode, "any") != 0;
     }
     return mode != NULL && strcmp(mode, "listed") == 0;
 }
 
 /* ---- types/types.c ---- */
+/* Runs `kalam types` with the query files and the mode of a project. Returns false after reporting an error. */
+bool kl_project__types(struct kl_cli *cli, const struct kl_project *project);
 /* Generates the TypeScript file of a project with listed statements from the connected server, so that the page's type
  * check cannot rely on an outdated one. Returns false after reporting an error. */
 bool kl_project__refresh_types(struct kl_cli *cli, const struct kl_project *project);
@@ -150,26 +154,23 @@ struct kl_allow_entry {
     char *name, *definition;
     const struct kl_types_query *query; /* belongs to the list */
 };
-/* The requests that a project's source code sends as a user. */
+/* The requests that a project's query files declare. */
 struct kl_request_list {
-    struct kl_types_queries browser, backend;
-    const char *namespace_id;       /* borrowed from the project */
+    struct kl_types_queries queries;
     struct kl_allow_entry *entries; /* sorted by name, with one for each hash */
     size_t n_entries;
     struct kl_buf text; /* the contents of KL_ALLOW_FILE */
-    json_t *problems;   /* a string with the file and line of each request that cannot be listed */
 };
-/* Reads the source files. The caller deinitializes the list in either case. */
+/* Reads the query files, and fails if the project names none. The caller deinitializes the list in either case. */
 enum kl_rc kl_request_list_init(struct kl_request_list *list, const struct kl_project *project, struct kl_err *err);
 /* Frees the members. Accepts a zeroed list. */
 void kl_request_list_deinit(struct kl_request_list *list);
+/* Appends the text of KL_ALLOW_FILE without carriage returns, which Git may have added. A missing file is empty. */
+enum kl_rc kl_request_list_read_file(struct kl_buf *out, struct kl_err *err);
 /* Writes KL_ALLOW_FILE, unless it is current. */
 enum kl_rc kl_request_list_write(const struct kl_request_list *list, struct kl_err *err);
-/* Returns false after reporting that KL_ALLOW_FILE is outdated, or that the list has problems. */
+/* Returns false after reporting that KL_ALLOW_FILE is outdated. */
 bool kl_request_list_check(const struct kl_request_list *list, struct kl_cli *cli);
-/* Binds the queries with the rights of the connected account, except for those that an earlier call has found invalid.
- * With `only_listed`, binds only the users' queries. Returns false after reporting the errors. */
-bool kl_request_list_bind(struct kl_request_list *list, struct kl_cli *cli, bool only_listed);
 
 /* ---- migrate_allowed.c; these functions return false after reporting an error ---- */
 struct kl_allow_options {

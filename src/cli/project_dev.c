@@ -1,7 +1,7 @@
 /* Implements `kalam dev`, which runs a project's server and programs, and prints their output with labels.
  *
  * Types and account emails come from further kalam processes (`types --watch` and `--consume`). The main loop
- * copies their lines, keeps the allowed statements equal to the source code, and prints the rejected ones. */
+ * copies their lines, keeps the allowed statements equal to the query files, and prints the rejected ones. */
 #include "cli/project.h"
 
 #include <poll.h>
@@ -55,30 +55,31 @@ static bool is_new(struct dev *d, const char *text) {
     return json_object_get(d->printed, text) == NULL && json_object_set_new_nocheck(d->printed, text, json_true()) == 0;
 }
 
-/* Rewrites and applies the list if the source has changed. Older entries are dropped, so that they cannot hide a
- * request that the list has lost. Returns false if the server has rejected the list. */
+/* Rewrites and applies the list if the query files have changed. Older entries are dropped, so that they cannot hide a
+ * request that the list has lost. While those files have an error, the existing list applies. Returns false if the
+ * server has rejected the list. */
 static bool apply_list(struct dev *d) {
     __attribute__((cleanup(kl_request_list_deinit))) struct kl_request_list list = {0};
+    kl_auto_buf text = {0};
     struct kl_err err = {0};
-    if (kl_request_list_init(&list, d->project, &err) != KL_OK || kl_request_list_write(&list, &err) != KL_OK) {
+    if (kl_request_list_init(&list, d->project, &err) == KL_OK && kl_request_list_write(&list, &err) == KL_OK) {
+        kl_buf_slice(&text, kl_buf_view(&list.text));
+    } else {
         if (is_new(d, err.msg)) {
-            kl_project__log(d->cli, "allow", "cannot update " KL_ALLOW_FILE ": %s", err.msg);
+            kl_project__log(d->cli, "allow", "%s", err.msg);
+            kl_project__log(d->cli, "hint", "%s", err.hint[0] != '\0' ? err.hint : "The list is unchanged.");
         }
-        return true;
-    }
-    for (size_t i = 0; i < json_array_size(list.problems); i++) {
-        const char *problem = json_string_value(json_array_get(list.problems, i));
-        if (is_new(d, problem)) {
-            kl_project__log(d->cli, "unknown", "%s", problem);
+        if (kl_request_list_read_file(&text, &err) != KL_OK || text.len == 0) {
+            return true;
         }
     }
     const struct kl_allow_options options = {.n_migrations = SIZE_MAX, .prunes = true, .is_quiet = true};
-    if (!kl_slice_eq(kl_buf_view(&list.text), kl_buf_view(&d->allowed)) &&
-        !kl_migrate__allow(d->cli, kl_buf_view(&list.text), &options)) {
+    if (!kl_slice_eq(kl_buf_view(&text), kl_buf_view(&d->allowed)) &&
+        !kl_migrate__allow(d->cli, kl_buf_view(&text), &options)) {
         return false;
     }
     kl_buf_clear(&d->allowed);
-    kl_buf_slice(&d->allowed, kl_buf_view(&list.text));
+    kl_buf_slice(&d->allowed, kl_buf_view(&text));
     return true;
 }
 
@@ -103,13 +104,13 @@ static void print_rejected(struct dev *d) {
             kl_project__log(d->cli, "hint", "It cannot be allowed, because %s.", reason);
         } else {
             kl_project__log(d->cli, "hint",
-                "If this is your SQL, write it in a file of queries.browser, or put \"// kalam: allow\" above its "
-                "string. If the SDK has generated it, check that its columns exist, and that it names a row by a key.");
+                "If this is your SQL, export it as a constant from a file of queries.allowed. If the SDK has "
+                "generated it, check that its columns exist, and that it names a row by a key.");
         }
     }
 }
 
-/* Follows the source code and the rejected statements, if the project lists its statements. */
+/* Follows the query files and the rejected statements, if the project lists its statements. */
 static void scan(struct dev *d) {
     bool ok = true;
     if (kl_project__is_listed(d->project)) {
@@ -318,20 +319,11 @@ static bool start_types(struct dev *d, bool watch) {
     json_object_foreach(d->project->types, format, path) {
         const char *argv[10 + 2 * KL_PROJECT_PATTERNS_MAX] = {
             SELF, "types", "--format", format, "--output", json_string_value(path)};
-        size_t n = 6, i;
-        json_auto_t *patterns = json_array();
-        json_t *pattern;
-        if (strcmp(format, "ts") == 0) {
-            json_array_extend(patterns, d->project->browser);
-            json_array_extend(patterns, d->project->backend);
-        }
-        json_array_foreach(patterns, i, pattern) {
+        const bool has_queries = strcmp(format, "ts") == 0;
+        size_t n = 6;
+        for (size_t i = 0; has_queries && i < json_array_size(d->project->patterns); i++) {
             argv[n++] = "--queries";
-            argv[n++] = json_string_value(pattern);
-        }
-        if (json_array_size(patterns) > 0 && d->project->namespace_id != NULL) {
-            argv[n++] = "--query-namespace";
-            argv[n++] = d->project->namespace_id;
+            argv[n++] = json_string_value(json_array_get(d->project->patterns, i));
         }
         argv[n] = watch ? "--watch" : NULL;
         if (!watch) {
@@ -341,7 +333,7 @@ static bool start_types(struct dev *d, bool watch) {
             return false;
         }
         /* The developer needs the running project to fix an invalid query. */
-        d->programs[d->n_programs - 1].may_fail = !watch && json_array_size(patterns) > 0;
+        d->programs[d->n_programs - 1].may_fail = !watch && has_queries;
     }
     return true;
 }

@@ -41,16 +41,17 @@ async function start(t: TestContext) {
 test('a release names each statement that production would reject, and works after the remedies', async (t) => {
   const { p, client, commit, release } = await start(t);
   const COUNT = 'SELECT count(*) AS n FROM team.drafts';
-  const page = `import { client } from './client';
+  const page = `import { client } from './client'; import { COUNT } from './queries';
     export async function use() {
       await client.insert('team.drafts', { body: 'a', scan: new File(['a'], 'a.txt') });
       await client.update('team.drafts', 1, { body: 'b' });
       const drafts = client.watch('team.drafts');
       await drafts.remove(drafts.getSnapshot().rows[0]);
       await client.call('team.shout', { word: 'a' });
-      await client.sql('${COUNT}');
+      await client.sql(COUNT);
     }`;
   p.write('app/web/src/drafts.ts', page);
+  p.write('app/web/src/queries.ts', `export const COUNT = '${COUNT}';\n${p.read('app/web/src/queries.ts')}`);
   p.write(
     'app/migrations/20300101000000_drafts.sql',
     `CREATE USER TABLE team.drafts (id SERIAL PRIMARY KEY, body TEXT, scan FILE);
@@ -68,7 +69,7 @@ test('a release names each statement that production would reject, and works aft
   await commit();
   const output = await release('', 1);
   console.log(output);
-  assert.match(output, /^unlisted web\/src\/drafts.ts:8: SELECT count/m);
+  assert.match(output, /^unlisted web\/src\/queries.ts:1: SELECT count/m);
   assert.deepEqual([...new Set(output.match(/(?<=^src\/drafts.ts\()\d+/gm))], ['3', '4', '5', '6', '7']);
   await followErrors(output, 'app/migrations/20300101000000_drafts.sql');
 

@@ -10,6 +10,7 @@ from openai import APIError
 from database import Sql, charge, find
 from models import AppMemories
 from provider import EMBEDDING_MODEL, client
+from queries import SEARCH_MEMORIES
 
 # About 800 characters that end with a paragraph if possible, or else with a word.
 PASSAGE = re.compile(r"\S.{0,799}(?:\n\r?\n|\Z)|\S.{0,799}(?=\s)|\S{1,800}", re.DOTALL)
@@ -54,13 +55,7 @@ async def index(job: AsyncJob[dict[str, Any]]) -> None:
 
 async def recall(user: Sql, text: str) -> list[AppMemories]:
     """Returns the memories that share the most words with the text."""
-    return await user.sql(
-        # This query also runs with the user's own token.
-        # kalam: allow
-        "SELECT * FROM app.memories WHERE body @@ question_to_tsquery('english', $1) ORDER BY RANK() DESC LIMIT 20",
-        words(text),
-        model=AppMemories,
-    )
+    return await user.sql(SEARCH_MEMORIES, words(text), model=AppMemories)
 
 
 def words(text: str) -> str:

@@ -5,7 +5,7 @@ import { runConsumer } from '@kalamdb/consumer';
 import type { AppNotes, AppSteps } from '../web/src/kalam';
 import { db, url } from './database';
 import { runStep } from './protocol';
-import { index, recall } from './search';
+import { index, searchMemories } from './search';
 import { tools } from './tools';
 
 const { BACKEND_PORT = 8000 } = process.env;
@@ -28,7 +28,7 @@ async function route(request: IncomingMessage): Promise<[number, unknown]> {
     return [401, { detail: 'Not authenticated' }];
   }
   const caller = createClient({ url, auth: Auth.jwt(token) });
-  const memories = await recall(caller.sql, searchParams.get('q') ?? '');
+  const memories = await searchMemories(caller, searchParams.get('q') ?? '');
   return [200, memories.map(({ id, body }) => ({ id, body }))];
 }
 

@@ -1,9 +1,11 @@
 // Indexes notes, and searches notes and memories.
+import type { Client } from '@kalamdb/client';
 import type { Change, RunContext } from '@kalamdb/consumer';
 import { embedMany } from 'ai';
 import type { AppMemories, AppNotes, AppSearchNotesRow } from '../web/src/kalam';
 import { charge, type Sql } from './database';
 import { provider } from './provider';
+import { SEARCH_MEMORIES } from './queries';
 
 const EMBEDDING_MODEL = process.env.OPENAI_EMBEDDING_MODEL || null;
 // About 800 characters that end with a paragraph if possible, or else with a word.
@@ -52,13 +54,14 @@ export async function index(job: RunContext, { data: { id }, user }: Change<Pick
 /** Removes punctuation, because quotes and minus signs would be search operators. */
 const words = (text: string) => text.match(/[\p{L}\p{N}]+/gu)?.join(' ') ?? '';
 
-/** Returns the memories that share the most words with the text. It also runs with the user's own token. */
+/** Returns the memories that share the most words with the text of a prompt. */
 export function recall(sql: Sql, text: string) {
-  const terms = words(text);
-  // kalam: allow
-  return sql<AppMemories>`
-    SELECT * FROM app.memories WHERE body @@ question_to_tsquery('english', ${terms}) ORDER BY RANK() DESC LIMIT 20`;
+  return sql<AppMemories>`SELECT * FROM app.memories
+    WHERE body @@ question_to_tsquery('english', ${words(text)}) ORDER BY RANK() DESC LIMIT 20`;
 }
+
+/** Searches the memories with a user's own token, which can run only declared queries. */
+export const searchMemories = (caller: Client, text: string) => caller.sql(SEARCH_MEMORIES, [words(text)]);
 
 /** Returns the passages that match the text. The embedding model is called only if the user has embeddings. */
 export async function searchNotes(sql: Sql, text: string): Promise<AppSearchNotesRow[]> {

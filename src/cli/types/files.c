@@ -8,9 +8,9 @@
 
 #define DEPTH_MAX 64
 
-bool kl_types__is_python(const char *path) {
-    const char *extension = strrchr(path, '.');
-    return extension != NULL && strcmp(extension, ".py") == 0;
+bool kl_types__has_extension(const char *path, const char *extension) {
+    const char *dot = strrchr(path, '.');
+    return dot != NULL && strcmp(dot, extension) == 0;
 }
 
 bool kl_types__matches(const char *pattern, const char *path) {

@@ -17,53 +17,26 @@ struct kl_types_table {
 };
 /* Returns true if the table is a view. */
 static inline bool kl_types__is_view(const struct kl_types_table *t) { return strcmp(t->kind, "view") == 0; }
-/* The ways in which a program uses a query. */
-enum kl_types_use {
-    KL_TYPES_RUN = 1,       /* as a request of its own */
-    KL_TYPES_WATCH = 2,     /* in a watch, which may replace its LIMIT */
-    KL_TYPES_PART = 4,      /* in a request that the program composes at run time, so that its text is not known */
-    KL_TYPES_SUBSCRIBE = 8, /* in a subscription that sends it unchanged */
-};
 /* A query found in the program's source code. */
 struct kl_types_query {
-    /* The exact text, with $1, $2, ... for interpolated values. NULL if this is only a reference to a constant. */
-    char *sql;
-    json_t *statements; /* the strings of transaction([sql`...`, ...]), or NULL for any other query */
+    char *sql;          /* the exact text, with $1, $2, ... for interpolated values */
+    json_t *statements; /* the strings of a transaction, which `sql` joins, or NULL for any other query */
     char *type;         /* the Name in client.sql<Name>`...`, or NULL */
-    char *constant;     /* the name of the constant that holds it, or NULL */
+    char *constant;     /* the name of its declaration in a query file, or NULL */
     char *path;
     unsigned line;
-    unsigned uses;      /* enum kl_types_use; 0 for a constant without a known use */
-    bool is_computed;   /* `sql` is only a piece of the query, or its line has the comment "kalam: ignore" */
-    bool is_listed;     /* the page may send it as a request */
-    bool is_marked;     /* it follows the comment "kalam: allow" */
-    bool is_on_server;  /* its file's name or first statement declares that it never runs in a browser */
-    bool has_other_use; /* its constant is also used outside the SDK's calls, for example by a wrapper */
+    enum kl_types_origin {
+        KL_TYPES_FOUND,  /* outside the query files, so it only gets types */
+        KL_TYPES_MEMBER, /* a statement of a listed transaction */
+        KL_TYPES_LISTED, /* a request that users may send */
+    } origin;
     /* Set by kl_types__describe: */
     json_t *params, *schema; /* the columns of the description; `schema` is NULL if the query returns no rows */
     bool is_invalid;         /* if false and `params` is NULL, the query has several statements */
 };
-/* A line that can send requests which are not among the queries that were found. */
-struct kl_types_gap {
-    enum kl_types_gap_kind {
-        KL_TYPES_GAP_COMPUTED,    /* `name` is the constant that is concatenated, or NULL for a literal */
-        KL_TYPES_GAP_ARGUMENT,    /* `name` is the variable that is passed as a query, or NULL for an expression */
-        KL_TYPES_GAP_MARK,        /* the comment "kalam: allow" without a query */
-        KL_TYPES_GAP_BUILDER,     /* the import of a query builder */
-        KL_TYPES_GAP_TRANSACTION, /* a transaction that is not an array of sql templates */
-        KL_TYPES_GAP_NAMESPACE,   /* the creation of a client; `name` is its namespace, or NULL if that is computed */
-    } kind;
-    char *name, *path;
-    unsigned line;
-    bool is_marked; /* as for a query */
-};
 struct kl_types_queries {
     struct kl_types_query *all;
     size_t n;
-    struct kl_types_gap *gaps;
-    size_t n_gaps;
-    /* Sets of names, which may be NULL: the constants that are strings, and the names in any other expression. */
-    json_t *strings, *mentioned;
 };
 struct kl_types {
     struct kl_types_table *tables; /* sorted by qualified name */
@@ -97,15 +70,18 @@ char *kl_types__type(const char *variable);
 /* Returns true if a column definition from SHOW TABLES has a default value. */
 bool kl_types__has_default(const json_t *column);
 
-/* ---- queries in source files (find.c) ---- */
-/* Appends the queries and gaps of a source file, and its references to constants that may be queries. Of a Python file,
- * it finds only the marked queries. Performs no I/O. Fails if the file ends inside a template or a comment, because
- * queries may then have been missed. */
-enum kl_rc kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out, struct kl_err *err);
+/* ---- queries in source text (declared.c, find.c); no I/O ---- */
+/* Appends the declarations of a query file. Fails with the line and a remedy unless all of them are known exactly. */
+enum kl_rc kl_types__declared(
+    struct kl_slice source, const char *path, struct kl_types_queries *out, struct kl_err *err);
+/* Appends the literals of any other TypeScript or JavaScript file that appear to be queries. */
+void kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out);
+/* Distinguishes SQL from other strings, such as "Select a file from the list" and "DELETE". */
+bool kl_types__looks_like_sql(struct kl_slice text);
 
 /* ---- source files (files.c) ---- */
-/* Returns true if the path is that of a Python file. */
-bool kl_types__is_python(const char *path);
+/* Returns true if the path ends with an extension such as ".py". */
+bool kl_types__has_extension(const char *path, const char *extension);
 /* Returns true if a path matches a glob pattern. * matches within one directory, ** matches any number of directories,
  * and ? matches one character. */
 bool kl_types__matches(const char *pattern, const char *path);
@@ -116,21 +92,23 @@ enum kl_rc kl_types__each_file(const char *pattern,
 
 /* ---- the queries of a program (query.c) ---- */
 #define KL_TYPES_HEADER "// Written by `kalam types`; do not edit.\n"
-/* Appends the queries of a source file to the struct kl_types_queries in `queries`. Skips generated files. */
-enum kl_rc kl_types__read_file(void *queries, const char *path, struct kl_err *err);
-/* Adds the uses of the references to their constants, and removes the references, and the gaps of names that are not
- * queries. Call it after the last file. */
-void kl_types__resolve(struct kl_types_queries *queries);
+/* Fills a zeroed list with the declarations of the query files, followed by the queries of the other files that match
+ * the glob patterns. Both are arrays of strings, or NULL. The caller deinitializes the list in either case. */
+enum kl_rc kl_types__read(
+    const json_t *query_files, const json_t *patterns, struct kl_types_queries *out, struct kl_err *err);
+/* Appends a query with copies of the strings, and returns it. The next call invalidates that pointer. */
+struct kl_types_query *kl_types__add(
+    struct kl_types_queries *queries, struct kl_slice sql, const char *path, unsigned line);
 /* Frees the members of a query. */
 void kl_types__query_deinit(struct kl_types_query *q);
 /* Frees the queries. */
 void kl_types__queries_deinit(struct kl_types_queries *queries);
-/* Fetches the types of the queries without running them. `ns` is their default namespace, or NULL. Reports each invalid
- * query with its file and line, and stores their number in *ret_n_invalid. Fails only if the server cannot respond. */
+/* Returns true if the first token of a statement is one of these words, which are separated by spaces. */
+bool kl_types__starts_with(struct kl_slice sql, const char *words);
+/* Fetches the types of the queries without running them. `ns` is their default namespace, or NULL. Reports each newly
+ * invalid one with its file and line, and counts those in *ret_n_invalid. Fails only if the server cannot respond. */
 enum kl_rc kl_types__describe(
     struct kl_cli *cli, struct kl_types_queries *queries, const char *ns, size_t *ret_n_invalid, struct kl_err *err);
-/* Appends the text that the SDK sends for a watch. It must agree with selectOf in sdk/client/src/statements.ts. */
-void kl_types__watch_text(struct kl_slice sql, struct kl_buf *out);
 /* Appends, as ns.name, the table that a watch of this query writes to. Returns false unless the query names exactly
  * one. It must agree with toSpec in sdk/client/src/watch.ts. */
 bool kl_types__watch_table(const char *sql, struct kl_buf *out);

@@ -236,10 +236,10 @@ static void put_functions(const struct kl_types *t, struct kl_buf *out) {
 
 /* Appends the member of KalamPage with the union of the listed transactions, or of the listed single queries. */
 static void put_listed(const struct kl_types *t, bool of_transactions, struct kl_buf *out) {
-    const struct kl_types_query *previous = NULL;
+    bool is_empty = true;
     kl_buf_puts(out, of_transactions ? "    transactions:" : "    queries:");
     for (const struct kl_types_query *q = t->queries.all; q < t->queries.all + t->queries.n; q++) {
-        if (!q->is_listed || (q->statements != NULL) != of_transactions) {
+        if (q->origin != KL_TYPES_LISTED || (q->statements != NULL) != of_transactions) {
             continue;
         }
         if (of_transactions) {
@@ -249,13 +249,13 @@ static void put_listed(const struct kl_types *t, bool of_transactions, struct kl
                 put_quoted(out, json_string_value(json_array_get(q->statements, i)));
             }
             kl_buf_putc(out, ']');
-        } else if (previous == NULL || strcmp(previous->sql, q->sql) != 0) {
+        } else {
             kl_buf_puts(out, "\n      | ");
             put_quoted(out, q->sql);
         }
-        previous = q;
+        is_empty = false;
     }
-    kl_buf_puts(out, previous == NULL ? " never;\n" : ";\n");
+    kl_buf_puts(out, is_empty ? " never;\n" : ";\n");
 }
 
 /* Appends the interface Schema. */

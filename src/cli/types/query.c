@@ -1,25 +1,70 @@
 /* Collects the queries of a program, and fetches their types from the server. */
 #include "cli/types/internal.h"
 #include "os/os.h"
-#include "sql/lex/lex.h"
 
 #include <ctype.h>
 #include <stdlib.h>
 
 #define SOURCE_MAX ((size_t)16 << 20)
-#define QUERIES_MAX 100000 /* includes the references to constants */
+#define QUERIES_MAX 100000
 
-enum kl_rc kl_types__read_file(void *queries, const char *path, struct kl_err *err) {
-    struct kl_types_queries *out = queries;
+struct source_reader {
+    const json_t *query_files;
+    struct kl_types_queries *out;
+};
+
+static bool is_query_file(const struct source_reader *r, const char *path) {
+    kl_autofree char *real = realpath(path, NULL);
+    for (size_t i = 0; real != NULL && i < json_array_size(r->query_files); i++) {
+        kl_autofree char *other = realpath(json_string_value(json_array_get(r->query_files, i)), NULL);
+        if (other != NULL && strcmp(real, other) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Appends the queries of a file that matches a pattern, unless it is generated, in Python, or a query file. */
+static enum kl_rc search_file(void *ctx, const char *path, struct kl_err *err) {
+    const struct source_reader *r = ctx;
     kl_auto_buf text = {0};
+    if (kl_types__has_extension(path, ".py") || is_query_file(r, path)) {
+        return KL_OK;
+    }
     enum kl_rc rc = kl_file_read(path, SOURCE_MAX, &text, err);
     if (rc != KL_OK) {
         return kl_path_exists(path) ? rc : KL_OK; /* an editor may be replacing the file */
     }
     if (text.len > 0 && !kl_slice_starts_with(kl_buf_view(&text), KL_S(KL_TYPES_HEADER))) {
-        KL_TRY(kl_types__find(kl_buf_view(&text), path, out, err));
+        kl_types__find(kl_buf_view(&text), path, r->out);
     }
-    return out->n <= QUERIES_MAX ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "too many queries (maximum %d)", QUERIES_MAX);
+    if (r->out->n > QUERIES_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "too many queries (maximum %d)", QUERIES_MAX);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_types__read(
+    const json_t *query_files, const json_t *patterns, struct kl_types_queries *out, struct kl_err *err) {
+    for (size_t i = 0; i < json_array_size(query_files); i++) {
+        const char *path = json_string_value(json_array_get(query_files, i));
+        kl_auto_buf text = {0};
+        KL_TRY(kl_file_read(path, SOURCE_MAX, &text, err));
+        KL_TRY(kl_types__declared(text.len > 0 ? kl_buf_view(&text) : KL_S(""), path, out, err));
+    }
+    struct source_reader reader = {query_files, out};
+    for (size_t i = 0; i < json_array_size(patterns); i++) {
+        KL_TRY(kl_types__each_file(json_string_value(json_array_get(patterns, i)), search_file, &reader, err));
+    }
+    return KL_OK;
+}
+
+struct kl_types_query *kl_types__add(
+    struct kl_types_queries *queries, struct kl_slice sql, const char *path, unsigned line) {
+    queries->all = kl_xrealloc(queries->all, (queries->n + 1) * sizeof(*queries->all));
+    queries->all[queries->n] =
+        (struct kl_types_query){.sql = kl_xprintf("%.*s", KL_FMT(sql)), .path = kl_xstrdup(path), .line = line};
+    return &queries->all[queries->n++];
 }
 
 void kl_types__query_deinit(struct kl_types_query *q) {
@@ -32,18 +77,7 @@ void kl_types__query_deinit(struct kl_types_query *q) {
     json_decref(q->schema);
 }
 
-static void gap_deinit(struct kl_types_gap *gap) {
-    free(gap->name);
-    free(gap->path);
-}
-
 void kl_types__queries_deinit(struct kl_types_queries *queries) {
-    for (size_t i = 0; i < queries->n_gaps; i++) {
-        gap_deinit(&queries->gaps[i]);
-    }
-    free(queries->gaps);
-    json_decref(queries->strings);
-    json_decref(queries->mentioned);
     for (size_t i = 0; i < queries->n; i++) {
         kl_types__query_deinit(&queries->all[i]);
     }
@@ -51,68 +85,10 @@ void kl_types__queries_deinit(struct kl_types_queries *queries) {
     *queries = (struct kl_types_queries){0};
 }
 
-/* Adds the use of a reference to the constants of its name, and returns true if there are any. */
-static bool add_use(struct kl_types_queries *queries, const struct kl_types_query *reference, bool same_file) {
-    bool found = false;
-    for (struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
-        if (q->sql != NULL && q->constant != NULL && strcmp(q->constant, reference->constant) == 0 &&
-            (!same_file || strcmp(q->path, reference->path) == 0)) {
-            q->uses |= reference->uses;
-            found = true;
-        }
-    }
-    return found;
-}
-
-/* Returns false if the name in a gap shows that its line sends no unknown request. */
-static bool is_gap(struct kl_types_queries *queries, const struct kl_types_gap *gap) {
-    if (gap->kind == KL_TYPES_GAP_COMPUTED && gap->name != NULL) {
-        return add_use(queries, &(struct kl_types_query){.constant = gap->name}, false);
-    }
-    return gap->kind != KL_TYPES_GAP_ARGUMENT || gap->name == NULL || !json_object_get(queries->strings, gap->name);
-}
-
-static void resolve_gaps(struct kl_types_queries *queries) {
-    size_t n = 0;
-    for (struct kl_types_gap *gap = queries->gaps; gap < queries->gaps + queries->n_gaps; gap++) {
-        if (!is_gap(queries, gap)) {
-            gap_deinit(gap);
-        } else {
-            queries->gaps[n++] = *gap;
-        }
-    }
-    queries->n_gaps = n;
-}
-
-void kl_types__resolve(struct kl_types_queries *queries) {
-    for (struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
-        if (q->sql == NULL && q->constant != NULL && !add_use(queries, q, true)) {
-            add_use(queries, q, false);
-        }
-        q->has_other_use = q->constant != NULL && json_object_get(queries->mentioned, q->constant) != NULL;
-    }
-    size_t n = 0;
-    for (size_t i = 0; i < queries->n; i++) {
-        if (queries->all[i].sql == NULL) {
-            kl_types__query_deinit(&queries->all[i]);
-        } else {
-            queries->all[n++] = queries->all[i];
-        }
-    }
-    queries->n = n;
-    resolve_gaps(queries);
-}
-
-/* Returns true if a statement can change the meaning of those that follow it in a request. */
-static bool affects_later_statements(struct kl_slice sql) {
-    static const char *const verbs[] = {"create", "alter", "drop", "set", "use", "prepare", "declare", "do"};
-    size_t position = 0;
-    const struct kl_slice verb = kl_cli__next_token(sql, &position);
-    bool found = false;
-    for (size_t i = 0; i < KL_LEN(verbs); i++) {
-        found |= kl_slice_ieq_str(verb, verbs[i]);
-    }
-    return found;
+bool kl_types__starts_with(struct kl_slice sql, const char *words) {
+    const struct kl_slice first = kl_cli__next_token(sql, &(size_t){0});
+    kl_autofree char *word = kl_xprintf(" %.*s ", KL_FMT(first)), *all = kl_xprintf(" %s ", words);
+    return strcasestr(all, word) != NULL;
 }
 
 /* Describes one statement of a query, and reports it if it is invalid. Stores its types if it is the whole query,
@@ -137,16 +113,15 @@ static enum kl_rc describe(
     return rc;
 }
 
-/* Describes the statements of one string, up to the first whose effect the others may need. */
-static enum kl_rc describe_string(
-    struct kl_cli *cli, struct kl_types_query *q, const char *text, const char *ns, struct kl_err *err) {
-    const struct kl_slice sql = kl_slice_str(text);
+/* Describes the statements of a query, up to the first whose effect the others may need. */
+static enum kl_rc describe_string(struct kl_cli *cli, struct kl_types_query *q, const char *ns, struct kl_err *err) {
+    const struct kl_slice sql = kl_slice_str(q->sql);
     for (size_t at = 0, next; at != SIZE_MAX; at = next) {
         next = kl_cli__statement_at(sql, at, 2);
         const struct kl_slice statement = kl_slice(sql.ptr + at, KL_MIN(next, sql.len) - at);
         const struct kl_query request = {.sql = statement, .namespace_id = ns, .describe = true};
-        KL_TRY(describe(cli, q, request, q->statements == NULL && statement.len == sql.len, err));
-        next = affects_later_statements(statement) ? SIZE_MAX : next;
+        KL_TRY(describe(cli, q, request, statement.len == sql.len, err));
+        next = kl_types__starts_with(statement, "create alter drop set use prepare declare do") ? SIZE_MAX : next;
     }
     return KL_OK;
 }
@@ -155,50 +130,13 @@ enum kl_rc kl_types__describe(
     struct kl_cli *cli, struct kl_types_queries *queries, const char *ns, size_t *ret_n_invalid, struct kl_err *err) {
     size_t n_invalid = 0;
     for (struct kl_types_query *q = queries->all; q < queries->all + queries->n; q++) {
-        if (q->statements == NULL && !q->is_computed) {
-            KL_TRY(describe_string(cli, q, q->sql, ns, err));
+        if (q->statements == NULL && !q->is_invalid) { /* the members of a transaction are queries of their own */
+            KL_TRY(describe_string(cli, q, ns, err));
+            n_invalid += q->is_invalid;
         }
-        for (size_t i = 0; !q->is_computed && i < json_array_size(q->statements); i++) {
-            KL_TRY(describe_string(cli, q, json_string_value(json_array_get(q->statements, i)), ns, err));
-        }
-        n_invalid += q->is_invalid;
     }
     *ret_n_invalid = n_invalid;
     return KL_OK;
-}
-
-void kl_types__watch_text(struct kl_slice sql, struct kl_buf *out) {
-    struct kl_lexer lexer;
-    struct kl_tok t, last = {0}, before = {0};
-    bool is_sorted = false;
-    int depth = 0;
-    kl_sql__scan_init(&lexer, sql);
-    for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.punct != ';'; kl_sql__scan(&lexer, &t)) {
-        depth += (t.punct == '(') - (t.punct == ')');
-        is_sorted |= depth == 0 && kl_slice_ieq_str(last.text, "order") && kl_slice_ieq_str(t.text, "by");
-        before = last;
-        last = t;
-    }
-    int64_t limit = 0;
-    bool has_pages = is_sorted && kl_slice_ieq_str(before.text, "limit") &&
-                     (last.kind == KL_TOK_PARAM || (kl_parse_i64(last.text, &limit) && limit > 0));
-    for (const char *c = has_pages ? before.text.ptr + before.text.len : NULL; has_pages && c < sql.ptr + sql.len;
-         c++) {
-        has_pages = strchr(" \t\r\n;$0123456789", *c) != NULL; /* the SDK does not expect a comment here */
-    }
-    struct kl_slice head = has_pages ? kl_slice_head(sql, (size_t)(last.text.ptr - sql.ptr)) : sql;
-
-    /* A parameter that occurs only in the LIMIT is kept. */
-    bool needs_param = has_pages && last.kind != KL_TOK_PARAM;
-    kl_sql__scan_init(&lexer, head);
-    for (kl_sql__scan(&lexer, &t); has_pages && t.kind != KL_TOK_END; kl_sql__scan(&lexer, &t)) {
-        needs_param |= kl_slice_eq(t.text, last.text);
-    }
-    if (needs_param) {
-        kl_buf_printf(out, "%.*s$%zu", KL_FMT(head), kl_sql_count_params(sql) + 1);
-    } else {
-        kl_buf_slice(out, sql);
-    }
 }
 
 static bool is_word_byte(char c) { return isalnum((unsigned char)c) || c == '_'; }

@@ -17,8 +17,8 @@
 struct work {
     struct kl_cli *cli;
     struct kl_types types;
-    bool is_listed;   /* true if the browser can send only allowed statements */
-    size_t n_invalid; /* number of invalid queries that this run has reported */
+    const struct kl_project *project; /* has no keys outside a project, or for a format other than TypeScript */
+    size_t n_invalid;                 /* number of invalid queries that this run has reported */
 };
 
 /* ---- tables ---- */
@@ -354,15 +354,23 @@ static enum kl_rc read_allowed(struct work *w, struct kl_err *err) {
 
 /* ---- queries ---- */
 
-static int by_text(const void *a, const void *b) {
-    const struct kl_types_query *x = a, *y = b;
+static int by_text(const struct kl_types_query *x, const struct kl_types_query *y) {
     int order = strcmp(x->sql, y->sql);
-    order = order != 0 ? order : (x->statements != NULL) - (y->statements != NULL);
-    order = order != 0 ? order : y->is_listed - x->is_listed;
+    for (size_t i = 0; order == 0 && i < KL_MAX(json_array_size(x->statements), json_array_size(y->statements)); i++) {
+        const json_t *a = json_array_get(x->statements, i), *b = json_array_get(y->statements, i);
+        order = (json_string_length(a) > json_string_length(b)) - (json_string_length(a) < json_string_length(b));
+    }
     if (order != 0) {
         return order;
     }
     return strcmp(x->type != NULL ? x->type : "", y->type != NULL ? y->type : "");
+}
+
+/* Sorts a listed query before its duplicates, so that it is the one that remains. */
+static int by_text_and_origin(const void *a, const void *b) {
+    const struct kl_types_query *x = a, *y = b;
+    int order = by_text(x, y);
+    return order != 0 ? order : (int)y->origin - (int)x->origin;
 }
 
 /* Returns true if the name is a table's row type, as in client.sql<ChatMessages>`...`, and so is already declared. */
@@ -374,25 +382,14 @@ static bool is_table_type(const struct kl_types *t, const char *name) {
     return i < t->n_tables;
 }
 
-/* Reads the queries, sorts them, and removes duplicates and those whose text is unknown. Fails if two different queries
- * use the same type name. */
+/* Reads the queries, sorts them, and removes duplicates. Fails if two different queries use the same type name. */
 static enum kl_rc read_queries(struct work *w, struct kl_err *err) {
     struct kl_types_queries *queries = &w->types.queries;
+    json_auto_t *patterns = json_array();
     for (size_t i = 0; i < w->cli->options.types.n_queries; i++) {
-        KL_TRY(kl_types__each_file(w->cli->options.types.queries[i], kl_types__read_file, queries, err));
+        json_array_append_new(patterns, json_string_nocheck(w->cli->options.types.queries[i]));
     }
-    kl_types__resolve(queries);
-    for (size_t i = 0, n = queries->n; i < n; i++) { /* the statements of a transaction have types of their own */
-        queries->all[i].is_listed = true;
-        for (size_t k = 0; k < json_array_size(queries->all[i].statements); k++) {
-            queries->all = kl_xrealloc(queries->all, (queries->n + 1) * sizeof(*queries->all));
-            const struct kl_types_query *q = &queries->all[i];
-            queries->all[queries->n++] = (struct kl_types_query){.sql = copy_text(json_array_get(q->statements, k)),
-                .path = kl_xstrdup(q->path),
-                .line = q->line,
-                .is_computed = q->is_computed};
-        }
-    }
+    KL_TRY(kl_types__read(w->project->query_files, patterns, queries, err));
     struct kl_types_query *all = queries->all;
     for (size_t i = 0; i < queries->n; i++) {
         if (all[i].type != NULL && is_table_type(&w->types, all[i].type)) {
@@ -401,12 +398,12 @@ static enum kl_rc read_queries(struct work *w, struct kl_err *err) {
         }
     }
     if (queries->n > 0) {
-        qsort(all, queries->n, sizeof(*all), by_text);
+        qsort(all, queries->n, sizeof(*all), by_text_and_origin);
     }
 
     size_t n = 0;
     for (size_t i = 0; i < queries->n; i++) {
-        if (all[i].is_computed || kl_types__is_python(all[i].path) || (n > 0 && by_text(&all[n - 1], &all[i]) == 0)) {
+        if (n > 0 && by_text(&all[n - 1], &all[i]) == 0) {
             kl_types__query_deinit(&all[i]);
         } else {
             all[n++] = all[i];
@@ -480,9 +477,6 @@ static void print_types(const struct kl_cli *cli, const struct kl_types *t, stru
 static bool is_unchanged(const struct work *w, uint64_t *seen) {
     struct kl_buf out = {0};
     print_types(w->cli, &w->types, &out);
-    for (size_t i = 0; i < w->types.queries.n; i++) { /* a transaction has no type, but is checked */
-        kl_buf_puts(&out, w->types.queries.all[i].sql);
-    }
     uint64_t now = kl_slice_hash(kl_buf_view(&out)), last = *seen;
     kl_buf_deinit(&out);
     *seen = now;
@@ -497,14 +491,16 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     if (w->cli->options.types.format == KL_TYPES_TS || w->cli->options.types.format == KL_TYPES_PYTHON) {
         KL_TRY(read_functions(w, err));
     }
-    if (w->is_listed) {
+    if (kl_project__is_listed(w->project)) {
         KL_TRY(read_allowed(w, err));
     }
     KL_TRY(read_queries(w, err));
     if (is_unchanged(w, seen)) {
         return KL_OK;
     }
-    KL_TRY(kl_types__describe(w->cli, &w->types.queries, w->cli->options.types.query_namespace, &w->n_invalid, err));
+    const char *ns = w->cli->options.types.query_namespace;
+    KL_TRY(
+        kl_types__describe(w->cli, &w->types.queries, ns != NULL ? ns : w->project->namespace_id, &w->n_invalid, err));
     print_types(w->cli, &w->types, &out);
     enum kl_rc rc = KL_OK;
     if (out.failed) {
@@ -521,9 +517,9 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
 /* Generates the type definitions once. *seen is the hash of the tables and query texts from the previous run, or 0 if
  * there was none. Invalid queries are reported and counted, and get types that fail the type check. */
 static enum kl_rc write_once(
-    struct kl_cli *cli, bool is_listed, uint64_t *seen, size_t *ret_n_invalid, struct kl_err *err) {
+    struct kl_cli *cli, const struct kl_project *project, uint64_t *seen, size_t *ret_n_invalid, struct kl_err *err) {
     const char *bigint = cli->options.types.bigint;
-    struct work w = {.cli = cli, .is_listed = is_listed, .types.bigint = bigint != NULL ? bigint : "string"};
+    struct work w = {.cli = cli, .project = project, .types.bigint = bigint != NULL ? bigint : "string"};
     kl_err_clear(err);
     enum kl_rc rc = write_types(&w, seen, err);
     for (size_t i = 0; i < w.types.n_tables; i++) {
@@ -538,13 +534,13 @@ static enum kl_rc write_once(
     return rc;
 }
 
-bool kl_cli__types(struct kl_cli *cli, bool is_listed) {
+bool kl_project__types(struct kl_cli *cli, const struct kl_project *project) {
     struct kl_err err, previous = {0};
     uint64_t seen = 0;
     size_t n_invalid;
     enum kl_rc rc;
     do {
-        rc = write_once(cli, is_listed, &seen, &n_invalid, &err);
+        rc = write_once(cli, project, &seen, &n_invalid, &err);
         seen = rc == KL_OK ? seen : 0;
         if (rc != KL_OK && strcmp(err.msg, previous.msg) != 0) { /* do not repeat the previous error */
             kl_cli__report_error(cli, &err);
@@ -561,17 +557,16 @@ bool kl_project__refresh_types(struct kl_cli *cli, const struct kl_project *proj
     }
     const struct kl_types_options saved = cli->options.types;
     struct kl_types_options *o = &cli->options.types;
-    *o = (struct kl_types_options){.format = KL_TYPES_TS, .output = path, .query_namespace = project->namespace_id};
+    *o = (struct kl_types_options){.format = KL_TYPES_TS, .output = path};
     _Static_assert(KL_LEN(o->queries) >= KL_PROJECT_PATTERNS_MAX, "the options must hold a project's patterns");
     size_t i, n_invalid;
     json_t *pattern;
-    json_array_foreach(project->browser, i, pattern) { o->queries[o->n_queries++] = json_string_value(pattern); }
-    json_array_foreach(project->backend, i, pattern) { o->queries[o->n_queries++] = json_string_value(pattern); }
+    json_array_foreach(project->patterns, i, pattern) { o->queries[o->n_queries++] = json_string_value(pattern); }
 
     kl_auto_buf before = {0};
     struct kl_err err = {0};
     bool existed = kl_file_read(path, OUTPUT_MAX_BYTES, &before, &err) == KL_OK;
-    bool ok = kl_project__ok(cli, write_once(cli, true, &(uint64_t){0}, &n_invalid, &err), &err) && n_invalid == 0;
+    bool ok = kl_project__ok(cli, write_once(cli, project, &(uint64_t){0}, &n_invalid, &err), &err) && n_invalid == 0;
     cli->options.types = saved;
     if (ok && !(existed && has_text(path, kl_buf_view(&before)))) {
         kl_project__log(cli, "types", "%s was outdated, and has been generated again", path);

@@ -1,4 +1,4 @@
-/* Tests finding queries in source files, and predicting the text of a watch. */
+/* Tests reading query files, and finding queries in other source files. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -7,124 +7,130 @@
 
 #include "cli/types/internal.h"
 
-/* Checks the queries of a source file. Each is written as its line, name, uses and text; ? marks a computed one. */
-static void expect_found(const char *source, const char *expect) {
-    struct kl_types_queries queries = {0};
+#include <stdlib.h>
+
+/* Compares the line, name, origin and text of each query. Frees the queries. */
+static void expect_queries(struct kl_types_queries *queries, const char *expect) {
+    static const char *const origins[] = {"found", "member", "listed"};
     kl_auto_buf found = {0};
-    struct kl_err err = {0};
-    if (kl_types__find(kl_slice_str(source), "a.ts", &queries, &err) != KL_OK) {
-        kl_buf_printf(&found, "%s\n", err.msg);
+    for (size_t i = 0; i < queries->n; i++) {
+        const struct kl_types_query *q = &queries->all[i];
+        kl_buf_printf(&found, "%u %s%s%s %s: %s\n", q->line, q->type ? q->type : "", q->constant ? q->constant : "",
+            q->statements ? "[]" : "", origins[q->origin], q->sql);
     }
-    kl_types__resolve(&queries);
-    for (size_t i = 0; i < queries.n; i++) {
-        const struct kl_types_query *q = &queries.all[i];
-        kl_buf_printf(&found, "%u %s%s %u%s: %s\n", q->line, q->type ? q->type : "", q->constant ? q->constant : "",
-            q->uses, q->is_computed ? "?" : "", q->sql);
-    }
-    kl_types__queries_deinit(&queries);
+    kl_types__queries_deinit(queries);
     kl_buf_putc(&found, '\0');
     assert_string_equal(found.data, expect);
 }
 
-/* Checks which templates and calls are found, with their line numbers and type names. */
-static void finds_calls(void **state) {
+static void expect_found(const char *source, const char *expect) {
+    struct kl_types_queries queries = {0};
+    kl_types__find(kl_slice_str(source), "a.ts", &queries);
+    expect_queries(&queries, expect);
+}
+
+/* Compares the declarations of a query file that must be valid. */
+static void expect_declared(const char *path, const char *source, const char *expect) {
+    struct kl_types_queries queries = {0};
+    struct kl_err err = {0};
+    if (kl_types__declared(kl_slice_str(source), path, &queries, &err) != KL_OK) {
+        fail_msg("%s: %s", source, err.msg);
+    }
+    expect_queries(&queries, expect);
+
+    /* A sanitizer detects a read beyond the end of a truncated file. */
+    for (size_t n = 1; n < strlen(source); n++) {
+        kl_autofree char *prefix = memcpy(kl_xcalloc(n, 1), source, n);
+        enum kl_rc rc = kl_types__declared(kl_slice(prefix, n), path, &queries, &err);
+        assert_true(rc == KL_OK || rc == KL_E_INVALID_INPUT);
+        kl_types__find(kl_slice(prefix, n), path, &queries);
+        kl_types__queries_deinit(&queries);
+    }
+}
+
+static void finds_templates(void **state) {
     (void)state;
-    expect_found("a.sql`SELECT 1`", "1  1: SELECT 1\n");
-    expect_found("\n\nx = db.sql<Row>`\r\n SELECT ${a}, ${ `}` + {b: '`'}.b }`;", "3 Row 1: \n SELECT $1, $2\n");
-    expect_found("a.sql<{ id: string }>`A`; a.sql<Map<string, () => X>>`B`", "1  1: A\n1  1: B\n");
-    expect_found("a.sql`\\`x\\` \\${no}`", "1  1: `x` ${no}\n");
+    expect_found("a.sql`SELECT 1`", "1  found: SELECT 1\n");
+    expect_found("\n\nx = db.sql<Row>`\r\n SELECT ${a}, ${ `}` + {b: '`'}.b }`;", "3 Row found: \n SELECT $1, $2\n");
+    expect_found("a.sql<{ id: string }>`A`; a.sql<Map<string, () => X>>`B`", "1  found: A\n1  found: B\n");
+    expect_found("a.sql`\\`x\\` \\${no}`", "1  found: `x` ${no}\n");
     expect_found("// a.sql`A`\n/*\n a.sql`C` */\nsql`D`; a.sql('E'); a.sqlite`F`; 'a.sql`G`'; f.watch('a b')", "");
-    expect_found("c.watch<Row>(\n  'SELECT \"a\"', [1]); useLiveQuery<X>(a ? `SELCT 2` : null)",
-        "2  2: SELECT \"a\"\n2  2: SELCT 2\n");
-    expect_found("c.watch('chat.messages'); c.watch('SELECT a' + a); c.watch(`SELECT ${a}`); c.watch(text); c.watch(",
-        "1  0?: SELECT a\n1  2?: SELECT $1\n");
-    expect_found("x = /[`/]/; <p>Don't {c.query('SELECT 1')} \"</p>; a.sql`B`", "1  1: SELECT 1\n1  1: B\n");
-    expect_found("x = `\"${v.replace(/\"/g, '\"\"') /* ` */}\"`; a.sql<any>`A`", "1  1: A\n");
-    expect_found("<p>image/* at https://a.org {a.sql`A`}</p>; /* b */", "1  1: A\n");
-    expect_found("<p>\n`</p>", "a.ts:2: unterminated template or comment\n");
-    expect_found("<p>a /* b</p>; a.sql`A`", "a.ts:1: unterminated template or comment\n");
-    expect_found("a.sql`SELECT ${", "a.ts:1: unterminated template or comment\n1  1: SELECT $1\n");
+    expect_found("x = /[`/]/; <p>Don't</p>;\na.sql`B`", "2  found: B\n");
+    expect_found("x = `\"${v.replace(/\"/g, '\"\"') /* ` */}\"`; a.sql<any>`A`", "1  found: A\n");
+    expect_found("<p>a /* b</p>; a.sql`A`", "1  found: A\n");
+    expect_found("a.sql`SELECT ${", "");
     expect_found("a.sql<", "");
     expect_found("a.sql", "");
     expect_found("", "");
 }
 
-/* Compares the gaps and the marked queries of a source file. */
-static void expect_gaps(const char *path, const char *source, const char *expect) {
-    static const char *const kinds[] = {"computed", "argument", "mark", "builder", "transaction", "namespace"};
-    struct kl_types_queries queries = {0};
-    kl_auto_buf found = {0};
-    assert_int_equal(kl_types__find(kl_slice_str(source), path, &queries, &(struct kl_err){0}), KL_OK);
-    kl_types__resolve(&queries);
-    for (const struct kl_types_gap *gap = queries.gaps; gap < queries.gaps + queries.n_gaps; gap++) {
-        kl_buf_printf(&found, "%u %s %s\n", gap->line, kinds[gap->kind], gap->name != NULL ? gap->name : "-");
-    }
-    for (const struct kl_types_query *q = queries.all; q < queries.all + queries.n; q++) {
-        if (q->is_marked && !q->is_computed) {
-            kl_buf_printf(&found, "%u marked %s\n", q->line, q->sql);
-        }
-    }
-    kl_types__queries_deinit(&queries);
-    kl_buf_putc(&found, '\0');
-    assert_string_equal(found.data, expect);
-}
-
-/* Checks the lines whose requests are unknown, and the comments that mark or ignore a query. */
-static void finds_gaps_and_marks(void **state) {
+static void finds_literals(void **state) {
     (void)state;
-    expect_gaps("a.ts", "const A = 'SELECT 1';\nc.sql(A.replace(a, b));\nx = a + b;", "2 computed A\n2 argument -\n");
-    expect_gaps("a.ts", "c.sql(verb + rest);\nc.query(a + b)", "1 computed -\n1 argument rest\n");
-    expect_gaps("a.ts",
-        "const A = 'SELECT 1'; const T = 'a.b';\nc.sql(on ? A : null); client.watch(T); form.watch(x);\n"
-        "let q = A; client.watch(q);\nc.sql([A, b].join(' '))",
-        "3 argument q\n4 argument -\n");
-    expect_gaps("a.ts", "'use server'; c.sql(q)", "");
-    expect_gaps("a.ts", "// kalam: allow\nuser(OWN);\nadmin('SELECT 1');\n// kalam: allow",
-        "1 mark -\n3 computed -\n4 mark -\n");
-    expect_gaps("a.py", "# kalam: allow\nuser(OWN)\nadmin('SELECT 1')", "1 mark -\n");
-    expect_gaps("a.ts", "c.sql(`SELECT ${a}`); // kalam: ignore\n{/* kalam: ignore */}\nf('SELECT 1');\nf('SELECT 2')",
-        "4 computed -\n");
-    expect_gaps("a.ts", "import { a } from '@kalamdb/kysely';\nimport('@kalamdb/orm')", "1 builder -\n2 builder -\n");
-    expect_gaps("a.ts", "c.transaction(async (tx) => {\n tx.sql(`SELECT ${a}`) });\nc.transaction(work)",
-        "1 transaction -\n3 transaction -\n");
-    expect_gaps("a.ts", "db.transaction('a'); db.transaction([A], 'readwrite'); db.transaction(A, 'readonly')", "");
-    expect_gaps("a.ts", "createClient<T>({ a: { namespace: 'x' }, namespace: 'b' });\ncreateClient({ namespace })",
-        "1 namespace b\n2 namespace -\n");
-    expect_gaps("a.ts", "createClient({ url }); createClient({ ...more }); createClient(o)", "1 namespace default\n");
-    expect_gaps("a.ts", "// kalam: allow\nconst f = () =>\n  sql<R>`SHOW ${a}`; g('a b')", "3 marked SHOW $1\n");
-    expect_gaps("a.ts", "x = { a: 'SELECT 1' }; // kalam: allow\n// kalam: allow\ny = () => `SELECT ${a}`",
-        "3 computed -\n1 marked SELECT 1\n");
-    expect_gaps("a.py", "# don't `\n# kalam: allow\nf(\"\"\"SELECT\n'a'\"\"\", 'b c')", "3 marked SELECT\n'a'\n");
-    expect_gaps("a.py", "# kalam: allow\nf(f'SELECT {a}')\n# kalam: allow\nf('SELECT' ' 1')\n# kalam: allow",
-        "2 computed -\n4 computed -\n5 mark -\n");
-    expect_found("const A = 'UNDO $1'; const B = 'Undo this'", "1 A 0: UNDO $1\n");
-}
-
-static void finds_constants_and_transactions(void **state) {
-    (void)state;
-    expect_found(
-        "const A = 'SELECT 1', x = 1;\nconst B: string =\n`delete from t`; c.sql(x ? A : q.B); c.watch(A, [B])",
-        "1 A 3: SELECT 1\n3 B 1: delete from t\n");
+    expect_found("c.watch<Row>(\n  'SELECT \"a\"', [1]); useRows(a ? `SELECT 2` : null)",
+        "2  found: SELECT \"a\"\n2  found: SELECT 2\n");
+    expect_found("const A = 'SELECT 1', x = 1;\nconst B: string =\n`delete from t`; const C = 'UNDO $1'",
+        "1  found: SELECT 1\n3  found: delete from t\n3  found: UNDO $1\n");
     expect_found("const A = 'Select a file from the list'; const B = 'DELETE'; const C = 'update failed'", "");
-    expect_found("const A = 'SELECT a' + b; const B = `SELECT ${c}`", "1 A 0?: SELECT a\n1 B 0?: SELECT $1\n");
-    expect_found("const A = 'SELECT 1'; const B = `${A} b`; c.sql(B)", "1 A 4: SELECT 1\n");
-    expect_found("const A = 'SELECT 1'; const B = A + ' b'; c.sql('(' + A)", "1 A 4: SELECT 1\n");
-    expect_found("c.transaction([sql`A ${a}`, sql`B ${b}`,]); c.sql`C`", "1  1: A $1; B $1\n1  1: C\n");
-    expect_found("const A = 'SELECT 1'; c.transaction([{ sql: A }]); c.transaction((tx) => tx.sql`B`); c.sql`C`",
-        "1 A 4: SELECT 1\n1  4: B\n1  1: C\n");
+    expect_found("c.watch('SELECT a' + a); c.watch(`SELECT ${a}`); let q = 'SELECT a'; ['SELECT a', b].join(' ')", "");
 }
 
-static void predicts_the_text_of_a_watch(void **state) {
-    static const char *const cases[][2] = {{"a = $1 ORDER BY b LIMIT 50; ", "a = $1 ORDER BY b LIMIT $2"},
-        {"a < $1 order by b limit $1", "a < $1 order by b limit $2"}, {"a = $2 ORDER BY b LIMIT $1"},
-        {"(a ORDER BY b) LIMIT 5"}, {"a ORDER BY b LIMIT 0"}, {"a ORDER BY b LIMIT 5 OFFSET 1"},
-        {"a ORDER BY b LIMIT 5 -- c"}, {""}};
+/* Checks the supported forms, and that no other code is listed. */
+static void reads_exported_constants(void **state) {
+    (void)state;
+    expect_declared("q.ts",
+        "\xef\xbb\xbf"
+        "export const A = 'SELECT \\'a\\''\nexport const B =\n  `SHOW\r\nTABLES` as const; export const N = 1 / 2;",
+        "1 A listed: SELECT 'a'\n2 B listed: SHOW\nTABLES\n");
+    expect_declared("q.ts", "export const T = [\n'SELECT 1', // one\n\"select 2\",\n] as const;",
+        "1 T[] listed: SELECT 1; select 2\n2 T member: SELECT 1\n3 T member: select 2\n");
+    expect_declared("q.js", "export const T = ['SELECT 1']", "1 T[] listed: SELECT 1\n1 T member: SELECT 1\n");
+    expect_declared("q.ts",
+        "const A = 'SELECT 1'; // export const B = 'SELECT 2';\n/* export const C = 'SELECT 3'; */\n"
+        "const d = `\nexport const D = 'SELECT 4';`, e = /[`]/; namespace n { export const E = 'SELECT 5'; }\n"
+        "export function f() { return db.sql('SELECT 6'); }\nexport const g = (a) => db.sql`SELECT ${a}`;\n"
+        "export const TITLE = 'Delete this', EMOJI = ['a', 'b'];",
+        "");
+    expect_declared("q.py",
+        "\"\"\"It's a file.\"\"\"\n# B = 'SELECT 2'\nA = '''SELECT\r\n'#' \\\\'''\nC = (\n\"UNDO $1\"\n)",
+        "3 A listed: SELECT\n'#' \\\n5 C listed: UNDO $1\n");
+}
+
+/* Checks the line and the reason of each error, and that it has a remedy. */
+static void rejects_what_is_not_exact(void **state) {
+    static const char *const cases[][3] = {{"q.ts", "\nexport const A = `SELECT ${a}`", "2: the template has an"},
+        {"q.ts", "export const A = `${B} LIMIT 1`", "1: the template has an"},
+        {"q.ts", "export const A = 'SELECT 1'\n+ b", "1: the string is concatenated"},
+        {"q.ts", "export const A = B + ' LIMIT 1'", "1: the string is concatenated"},
+        {"q.ts", "export const A = 'SELECT \\u0031'", "1: the string has an unsupported escape"},
+        {"q.ts", "export const A = 'SELECT 1'\n.trim()", "1: the SQL is not"},
+        {"q.ts", "export const A = 'SELECT 1' && b", "1: the SQL is not"},
+        {"q.ts", "export const A = sql`SELECT 1`", "1: the SQL is not"},
+        {"q.ts", "export const A: string = 'SELECT 1'", "1: the SQL is not"},
+        {"q.ts", "export const A = { b: 'SELECT 1' }", "1: the SQL is not"},
+        {"q.ts", "export let A = 'SELECT 1'", "1: the SQL is not"},
+        {"q.ts", "export const T = ['SELECT 1', 'SELECT 2'];", "1: the SQL is not"},
+        {"q.ts", "export const T = ['SELECT 1', b] as const;", "1: the SQL is not"},
+        {"q.ts", "export const A = 'SELECT 1';\nexport const T = [A, A] as const;", "2: the statements of a"},
+        {"q.ts", "if (a) /`/.test(b);\nconst c = `export const A = 'SELECT 1';`", "1: \"/\" can be"},
+        {"q.ts", "\nconst a = `", "2: unterminated string"}, {"q.ts", "\n/* a\n", "2: unterminated comment"},
+        {"q.ts", "}", "1: unbalanced"}, {"q.ts", "\xff", "1: the file is not"},
+        {"q.ts", "function f() {\n'use server'; }", "2: a query file cannot"},
+        {"q.js", "import 'server-only';", "1: a query file cannot"}, {"q.tsx", "", "1: a query file must"},
+        {"q.py", "import os", "1: a query file in Python"}, {"q.py", "A = f'SELECT {a}'", "1: a query file in Python"},
+        {"q.py", "A = 'SELECT 1' ' + 1'", "1: a query file in Python"},
+        {"q.py", "A = 'SELECT %s' % a", "1: a query file in Python"},
+        {"q.py", "A = 'SELECT \\x31'", "1: a query file in Python"},
+        {"q.py", "A = 'SELECT 1'\ndef f():\n  B = 'SELECT 2'", "2: a query file in Python"}};
     (void)state;
     for (size_t i = 0; i < KL_LEN(cases); i++) {
-        kl_auto_buf text = {0};
-        kl_types__watch_text(kl_slice_str(cases[i][0]), &text);
-        kl_buf_putc(&text, '\0');
-        assert_string_equal(text.data, cases[i][cases[i][1] != NULL]);
+        struct kl_types_queries queries = {0};
+        struct kl_err err = {0};
+        kl_autofree char *expect = kl_xprintf("%s:%s", cases[i][0], cases[i][2]);
+        enum kl_rc rc = kl_types__declared(kl_slice_str(cases[i][1]), cases[i][0], &queries, &err);
+        kl_types__queries_deinit(&queries);
+        if (rc == KL_OK || strncmp(err.msg, expect, strlen(expect)) != 0 || err.hint[0] == '\0') {
+            fail_msg("%s: %s", cases[i][1], err.msg);
+        }
     }
 }
 
@@ -145,8 +151,8 @@ static void matches_paths(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(finds_calls),
-        cmocka_unit_test(finds_constants_and_transactions), cmocka_unit_test(finds_gaps_and_marks),
-        cmocka_unit_test(predicts_the_text_of_a_watch), cmocka_unit_test(matches_paths)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(finds_templates), cmocka_unit_test(finds_literals),
+        cmocka_unit_test(reads_exported_constants), cmocka_unit_test(rejects_what_is_not_exact),
+        cmocka_unit_test(matches_paths)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

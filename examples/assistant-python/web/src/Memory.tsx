@@ -4,10 +4,11 @@ import { Brain, Trash2 } from 'lucide-react';
 import { useEffect, useState } from 'react';
 import { backend, showInForm } from './client';
 import type { AppMemories } from './kalam';
+import { MEMORIES } from './queries';
 import { Alert, Form, useAction } from './ui';
 
 export function Memory() {
-  const memories = useLiveQuery('SELECT * FROM app.memories ORDER BY id DESC');
+  const memories = useLiveQuery(MEMORIES);
   const [query, setQuery] = useState('');
   const found = useSearch(query.trim());
   const { run, error } = useAction();

@@ -3,12 +3,11 @@ import type { RowOf } from '@kalamdb/client';
 import { useLiveQuery } from '@kalamdb/react';
 import { FileText, Trash2, Upload } from 'lucide-react';
 import { client, showInForm } from './client';
+import { NOTES } from './queries';
 import { Alert, useAction } from './ui';
 
 type Note = RowOf<typeof NOTES>;
 
-const NOTES = `SELECT n.id, n.name, count(p.id)::int AS passages, count(p.model)::int AS vectors
-  FROM app.notes n LEFT JOIN app.passages p ON p.note = n.id GROUP BY n.id, n.name ORDER BY n.id DESC`;
 const MAX_BYTES = 100_000;
 
 async function upload(files: File[]) {

@@ -7,9 +7,8 @@ import remarkGfm from 'remark-gfm';
 import type { KalamChat, Message } from './chat';
 import { client, showInForm } from './client';
 import { BACKEND_USER, type Call, isCall, mayHaveRun, nameOf, type Part } from './parts';
+import { CHANGE, UNDO } from './queries';
 import { Alert, useAction } from './ui';
-
-const CHANGE = `SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2`;
 
 export const Reply = memo(({ chat, message }: { chat: KalamChat; message: Message }) => {
   const { status, error } = message.metadata!;
@@ -139,7 +138,7 @@ function Undo({ reason }: { reason: string }) {
   }, [load]);
 
   async function undo() {
-    const rows = await client.sql`UNDO ${change!.change_id}`;
+    const rows = await client.sql(UNDO, [change!.change_id]);
     await load();
     const skipped = rows.filter((row) => row.outcome === 'skipped');
     if (skipped.length > 0) {

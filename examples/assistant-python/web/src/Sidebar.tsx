@@ -5,10 +5,11 @@ import { useEffect, useState } from 'react';
 import { client, queue } from './client';
 import type { AppConversations } from './kalam';
 import { Logo } from './icons';
+import { CONVERSATIONS, DAILY_USAGE } from './queries';
 import { Alert, useAction } from './ui';
 
 export function Sidebar({ route, email }: { route: string; email: string }) {
-  const chats = useLiveQuery('SELECT * FROM app.conversations ORDER BY updated_at DESC');
+  const chats = useLiveQuery(CONVERSATIONS);
   const { run, error } = useAction();
   const link = (to: string) => ({ href: `#${to}`, 'aria-current': to === route });
 
@@ -74,9 +75,6 @@ export function Sidebar({ route, email }: { route: string; email: string }) {
     </nav>
   );
 }
-
-const DAILY_USAGE = `SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas
-  WHERE table_name = 'prompts' AND period = 'day'`;
 
 /** Shows the daily quota. System tables are not live, so it reloads on focus and when `activity` changes. */
 function Quota({ activity }: { activity: unknown }) {

@@ -6,10 +6,7 @@ import { readStream } from '@kalamdb/client/streams';
 import { type FileUIPart, readUIMessageStream, type UIMessage, type UIMessageChunk } from 'ai';
 import type { Schema } from './kalam';
 import { parseParts } from './parts';
-
-export const EXCHANGES = `SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86400) AS link,
-    r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error
-  FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position`;
+import { EXCHANGES, EXPIRE } from './queries';
 
 const EXPIRE_CHECK_MS = 10_000;
 
@@ -125,7 +122,7 @@ export class KalamChat extends Chat<Message> {
   #expireWhenOverdue(prompt: string, stepEnded: AbortSignal) {
     const timer = setInterval(() => {
       if (this.#watch.getSnapshot().status === 'live') {
-        this.#client.sql`SELECT app.expire(${prompt})`.catch(console.warn);
+        this.#client.sql(EXPIRE, [prompt]).catch(console.warn);
       }
     }, EXPIRE_CHECK_MS);
     stepEnded.addEventListener('abort', () => clearInterval(timer));

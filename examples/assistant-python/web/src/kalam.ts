@@ -151,6 +151,7 @@ declare global {
   interface KalamPage {
     schema: Schema;
     queries:
+      | '\n  SELECT * FROM app.memories WHERE body @@ question_to_tsquery(\'english\', $1) ORDER BY RANK() DESC LIMIT 20'
       | 'SELECT * FROM app.conversations ORDER BY updated_at DESC'
       | 'SELECT * FROM app.memories ORDER BY id DESC'
       | 'SELECT app.expire($1)'
@@ -165,6 +166,16 @@ declare global {
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
 export interface Queries {
+  '\n  SELECT * FROM app.memories WHERE body @@ question_to_tsquery(\'english\', $1) ORDER BY RANK() DESC LIMIT 20': {
+    params: [string | null];
+    row: {
+      id: string;
+      body: string;
+      _seq: string;
+      _deleted: boolean;
+    };
+    table: 'app.memories';
+  };
   'SELECT * FROM app.conversations ORDER BY updated_at DESC': {
     params: [];
     row: {

@@ -151,8 +151,7 @@ declare global {
   interface KalamPage {
     schema: Schema;
     queries:
-      | '\n    SELECT * FROM app.memories WHERE body @@ question_to_tsquery(\'english\', $1) ORDER BY RANK() DESC LIMIT 20'
-      | 'INSERT INTO app.passages (note, body, model, embedding)\n        VALUES ($1, $2, $3, $4::vector)'
+      | '\n  SELECT * FROM app.memories WHERE body @@ question_to_tsquery(\'english\', $1) ORDER BY RANK() DESC LIMIT 20'
       | 'SELECT * FROM app.conversations ORDER BY updated_at DESC'
       | 'SELECT * FROM app.memories ORDER BY id DESC'
       | 'SELECT app.expire($1)'
@@ -167,7 +166,7 @@ declare global {
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
 export interface Queries {
-  '\n    SELECT * FROM app.memories WHERE body @@ question_to_tsquery(\'english\', $1) ORDER BY RANK() DESC LIMIT 20': {
+  '\n  SELECT * FROM app.memories WHERE body @@ question_to_tsquery(\'english\', $1) ORDER BY RANK() DESC LIMIT 20': {
     params: [string | null];
     row: {
       id: string;

@@ -204,7 +204,6 @@ declare global {
   interface KalamPage {
     schema: Schema;
     queries:
-      | '\n    SELECT CASE WHEN m.sender = CURRENT_USER() THEN \'assistant\' ELSE \'user\' END AS role,\n      concat(p.name || \': \', m.body) AS content\n    FROM team.messages m LEFT JOIN team.people p ON p.id = m.sender AND p.id <> CURRENT_USER()\n    WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 20'
       | '\n  DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2'
       | '\n  DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()'
       | '\n  INSERT INTO team.marks VALUES ($1, $2)\n  ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen'
@@ -216,9 +215,7 @@ declare global {
       | '\n  SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later'
       | '\n  SELECT r.id, coalesce(r.name, p.name, \'Former member\') AS name, r.invitation, me.peer, me.since, me.start, me.status\n  FROM team.members me JOIN team.rooms r ON r.id = me.room\n    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room\n  WHERE me.user_id = CURRENT_USER() AND me.status <> \'left\''
       | 'DELETE FROM team.blocks WHERE user_id = CURRENT_USER() AND person = $1'
-      | 'INSERT INTO team.messages (room, reply_to, body)\n      SELECT room, id, left($1, 8000) FROM team.messages WHERE id = $2'
       | 'INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING'
-      | 'INSERT INTO team.typing (room, draft) VALUES ($1, $2)'
       | 'SELECT FILE_URL(attachment, 86400) AS link FROM team.messages WHERE id = $1'
       | 'SELECT id, name FROM team.people WHERE id = CURRENT_USER()'
       | 'SELECT room, number, message, sender, preview FROM team.latest'

@@ -1,0 +1,20 @@
+// The SQL of the page. Every user can run these queries with any parameters, so the database enforces the rules.
+// `kalam dev` lists them in migrations/allowed.sql, and generates their parameter and row types in kalam.ts.
+
+export const CONVERSATIONS = 'SELECT * FROM app.conversations ORDER BY updated_at DESC';
+
+export const EXCHANGES = `SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86400) AS link,
+    r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error
+  FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position`;
+export const EXPIRE = 'SELECT app.expire($1)';
+
+export const CHANGE = 'SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2';
+export const UNDO = 'UNDO $1';
+
+export const DAILY_USAGE = `SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas
+  WHERE table_name = 'prompts' AND period = 'day'`;
+
+export const MEMORIES = 'SELECT * FROM app.memories ORDER BY id DESC';
+
+export const NOTES = `SELECT n.id, n.name, count(p.id)::int AS passages, count(p.model)::int AS vectors
+  FROM app.notes n LEFT JOIN app.passages p ON p.note = n.id GROUP BY n.id, n.name ORDER BY n.id DESC`;
