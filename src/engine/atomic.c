@@ -27,8 +27,11 @@ enum kl_rc kl__begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
     bool acts_on_commit =
         s->step == NULL && s->bound.explain == KL_EXPLAIN_NONE && kl__on_commit_needs_transaction(r, s);
     bool is_block = p->kind == KL_PLAN_DO || kl__is_block_call(r, s);
-    return s->n_pieces > 0 || checks_rows || acts_on_commit || is_block || fills_new_table(r, p) ? kl__compound_begin(r)
-                                                                                                 : KL_OK;
+    bool has_several_steps = s->n_pieces > 0 || is_block || fills_new_table(r, p);
+    if (has_several_steps || checks_rows || acts_on_commit) {
+        return kl__compound_begin(r);
+    }
+    return KL_OK;
 }
 
 /* Returns true for a write to several users' partitions that cannot run as a job. */

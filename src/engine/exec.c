@@ -90,7 +90,10 @@ void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct 
 /* Called when the read barrier completes or fails. Checks that the client's session is still valid. */
 static void after_read_barrier(struct kl__run *r) {
     struct kl_exec *x = r->request;
-    enum kl_rc rc = r->is_caught_up ? KL_OK : kl_engine_read_barrier_error(r->engine, x->forwarded, r->err);
+    enum kl_rc rc = KL_OK;
+    if (!r->is_caught_up) {
+        rc = kl_engine_read_barrier_error(r->engine, x->forwarded, r->err);
+    }
     if (rc == KL_OK && x->check_caller != NULL) {
         rc = x->check_caller(x);
     }
@@ -140,8 +143,11 @@ static void begin_request(struct kl__run *r) {
         return;
     }
 
-    r->rc = r->engine->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down")
-                                : kl__run_acquire_open(r);
+    if (r->engine->stopping) {
+        r->rc = kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down");
+    } else {
+        r->rc = kl__run_acquire_open(r);
+    }
     if (kl__commit_needs_search(r, r->rc)) {
         set_binding_deadline(r);
         if (move_to_pool(r, kl__commit_search)) {
@@ -161,7 +167,10 @@ static void begin_request(struct kl__run *r) {
 /* ---- 2. preparing the statements ---- */
 
 static enum kl_rc prepare(struct kl__run *r, struct kl_plan_cache *cache) {
-    return r->request->describe != NULL ? kl__describe_prepare(r, cache) : kl__run_prepare(r, cache);
+    if (r->request->describe != NULL) {
+        return kl__describe_prepare(r, cache);
+    }
+    return kl__run_prepare(r, cache);
 }
 
 /* Parses and binds the request on the event loop. Returns false, with nothing changed, if that takes more work than an
@@ -327,7 +336,10 @@ static enum kl_rc check_before_statement(struct kl__run *r, const struct kl__stm
     if (r->request->cancelled) {
         return KL_E_CANCELLED;
     }
-    return s->piece == 0 && s->step_index == 0 ? kl__run_renew_access(r) : KL_OK;
+    if (s->piece == 0 && s->step_index == 0) {
+        return kl__run_renew_access(r);
+    }
+    return KL_OK;
 }
 
 /* Returns false for the statements that may read the rows of all users without keeping a transaction open. */
@@ -355,8 +367,12 @@ static bool admit_statement(struct kl__run *r, struct kl__stmt *s) {
     if (rc == KL_OK && kl__may_lack_shards(r->engine) && !kl__run_unblocks_recovery(r)) {
         rc = kl__run_check_home(r);
     }
-    rc = rc == KL_OK ? kl__block_enter(r, s) : rc;
-    rc = rc == KL_OK ? kl__begin_pieces(r, s) : rc;
+    if (rc == KL_OK) {
+        rc = kl__block_enter(r, s);
+    }
+    if (rc == KL_OK) {
+        rc = kl__begin_pieces(r, s);
+    }
     if (rc != KL_OK) {
         fail_statement(r, rc);
         return false;

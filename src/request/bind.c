@@ -260,7 +260,10 @@ static enum kl_rc check_dump(const struct kl__run *r, const struct kl__stmt *s) 
 /* Fails if an administrator accesses a table that a restore has closed. Erasures and their triggers are exempt. */
 static enum kl_rc check_closed(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
     bool applies = kl_role_is_admin(r->request->session.role) && kl__account_hook_of(r->request) == NULL;
-    return applies ? kl__check_plan_not_closed(r->engine, p, err) : KL_OK;
+    if (applies) {
+        return kl__check_plan_not_closed(r->engine, p, err);
+    }
+    return KL_OK;
 }
 
 /* Returns the statement's action of ALTER TABLE, or NULL. For an inline constraint, records whether its ADD COLUMN IF
@@ -382,9 +385,10 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     }
 
     /* Since the request was matched, its key may have been dropped, or another object may have got the name. */
-    enum kl_rc rc = r->is_allowed_operation && r->do_block == NULL && s->part == r->request->parts
-                        ? kl_user_statements_check_again(r, ctx.cat)
-                        : KL_OK;
+    enum kl_rc rc = KL_OK;
+    if (r->is_allowed_operation && r->do_block == NULL && s->part == r->request->parts) {
+        rc = kl_user_statements_check_again(r, ctx.cat);
+    }
     if (rc == KL_OK && s->step != NULL) {
         ctx.step = s->step;
         rc = list_step_results(s, kl__statement_arena(r), &ctx, r->err);
@@ -432,7 +436,10 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
          * allows */
         s->session.role = s->session.agent->user_role;
     }
-    return s->step != NULL ? create_result_table(s, (size_t)(s - r->stmts), r->err) : KL_OK;
+    if (s->step != NULL) {
+        return create_result_table(s, (size_t)(s - r->stmts), r->err);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_arena *arena, struct kl_err *err) {
@@ -537,7 +544,10 @@ static enum kl_rc add_pieces(struct kl__run *r, struct kl__stmt s) {
         s.action = pieces[s.piece].action != NULL ? &pieces[s.piece] : NULL;
         KL_TRY(add_statement(r, &s));
     }
-    return s.n_pieces == 0 ? add_statement(r, &s) : KL_OK;
+    if (s.n_pieces == 0) {
+        return add_statement(r, &s);
+    }
+    return KL_OK;
 }
 
 /* Appends a statement to r->stmts. A data-modifying WITH, or a statement with several actions such as DROP TABLE a, b,

@@ -265,8 +265,12 @@ static enum kl_rc find_record(const struct kl__run *r, const struct record *of, 
     const bool in_batch = on_writer && may_read_batch(r->txn, of->shard);
     struct kl_slice key = kl_key_view(&of->key), digest;
     struct kl_pinned stored;
-    enum kl_rc rc = in_batch ? kl_batch_get(kl__shard(r->engine, of->shard)->batch, KL_CF_DEAD, key, tmp, err)
-                             : kl_kv_get(r->engine->options.store, NULL, KL_CF_DEAD, key, &stored, err);
+    enum kl_rc rc;
+    if (in_batch) {
+        rc = kl_batch_get(kl__shard(r->engine, of->shard)->batch, KL_CF_DEAD, key, tmp, err);
+    } else {
+        rc = kl_kv_get(r->engine->options.store, NULL, KL_CF_DEAD, key, &stored, err);
+    }
     *ret_response = KL_SLICE_NONE;
     if (rc != KL_OK) {
         return kl_ignore_missing(rc);
@@ -711,7 +715,9 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r) {
     KL_TRY(r->rc);
     r->request->transaction = true;
     for (size_t i = 0; kl__is_sharded(r->engine) && i < r->n_stmts; i++) {
-        KL_TRY(r->stmts[i].is_bound ? note_other_groups(r, &r->stmts[i]) : KL_OK);
+        if (r->stmts[i].is_bound) {
+            KL_TRY(note_other_groups(r, &r->stmts[i]));
+        }
     }
     KL_TRY(check_statements(r));
 
@@ -853,7 +859,10 @@ enum kl_rc kl__idempotency_after_failure(struct kl__run *r, enum kl_rc rc) {
     if (rc != KL_E_KEY_REUSED && replay_from_store(r, &ignored) == KL_E_END) {
         return KL_OK;
     }
-    return r->idempotency->loss != NULL ? fail_lost(r, r->idempotency->loss, r->err) : rc;
+    if (r->idempotency->loss != NULL) {
+        return fail_lost(r, r->idempotency->loss, r->err);
+    }
+    return rc;
 }
 
 /* ---- imports ---- */

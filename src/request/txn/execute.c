@@ -57,11 +57,17 @@ static bool needs_isolation(const struct kl_plan *p) {
 
 /* Makes reads see only the changes so far, unless they are already limited to fewer. */
 static struct kl__read_mark *isolate(struct kl__txn *x) {
-    return x->run->writer->reads_before ? NULL : kl__workspace_push_mark(x->ws);
+    if (x->run->writer->reads_before) {
+        return NULL;
+    }
+    return kl__workspace_push_mark(x->ws);
 }
 
 struct kl__read_mark *kl__txn_isolate_reads(struct kl__txn *x, const struct kl_bound *b) {
-    return x->ws != NULL && needs_isolation(b->plan) && !calls_before_writing(b) ? isolate(x) : NULL;
+    if (x->ws != NULL && needs_isolation(b->plan) && !calls_before_writing(b)) {
+        return isolate(x);
+    }
+    return NULL;
 }
 
 /* ---- one part ---- */
@@ -142,7 +148,12 @@ enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, s
     struct kl__read_mark *outer_mark = kl__txn_isolate_reads(x, part->bound);
     struct kl_reads reads, *outer_reads = x->run->reads;
     x->run->reads = kl__txn_begin_reads(x, part->bound->plan, &reads);
-    enum kl_rc rc = part->write != NULL ? execute_write(x, part, err) : execute_query(x, part, err);
+    enum kl_rc rc;
+    if (part->write != NULL) {
+        rc = execute_write(x, part, err);
+    } else {
+        rc = execute_query(x, part, err);
+    }
     kl__workspace_pop_mark(x->ws, outer_mark);
 
     /* The reads count even after an error, which a handler or the client can act on. Nobody sees an attempt that will
@@ -163,8 +174,10 @@ enum kl_rc kl__txn_check_overwrite(struct kl__txn *x, const struct kl_plan *p, s
     if (x->ws == NULL || !x->read_committed) {
         return KL_OK;
     }
-    return p->truncate ? kl__workspace_check_overwrite(x->ws, p->table->id, err)
-                       : kl__workspace_check_altered(x->ws, err);
+    if (p->truncate) {
+        return kl__workspace_check_overwrite(x->ws, p->table->id, err);
+    }
+    return kl__workspace_check_altered(x->ws, err);
 }
 
 /* ---- the statement ---- */

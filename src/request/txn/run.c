@@ -37,7 +37,10 @@ static enum kl_rc send_write_result(
         }
         kl__write_find_notice(x->run->engine, write);
     }
-    return kl__with_item(s) == NULL ? kl__write_send_result(x->run, write, NULL, NULL, err) : KL_OK;
+    if (kl__with_item(s) == NULL) {
+        return kl__write_send_result(x->run, write, NULL, NULL, err);
+    }
+    return KL_OK;
 }
 
 /* Runs a client's write, counts its rows, and sends its result. */
@@ -270,15 +273,21 @@ static enum kl_rc run_parts(
     if (s->piece + 1 < s->n_pieces) {
         statement.postpones_keys = false; /* the last table's call checks the keys of all */
     }
-    return continues ? KL_OK : kl__txn_end_statement(x, err);
+    if (continues) {
+        return KL_OK;
+    }
+    return kl__txn_end_statement(x, err);
 }
 
 static size_t bytes_written(const struct kl__txn *x) {
+    if (x->ws != NULL) {
+        return kl__workspace_bytes(x->ws);
+    }
     size_t n = 0;
-    for (size_t i = 0; x->ws == NULL && i < x->n_shards; i++) {
+    for (size_t i = 0; i < x->n_shards; i++) {
         n += kl_batch_bytes(x->shards[i].shard->batch);
     }
-    return x->ws != NULL ? kl__workspace_bytes(x->ws) : n;
+    return n;
 }
 
 /* Returns true if the only statement is a query that calls a user-defined function. Like a DO block, that can run any

@@ -103,7 +103,10 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
      * below belong to one command, so only one of the two requests commits here. If a sharded UNDO has two passes, the
      * first commits without the check or the record. */
     bool has_record = r->idempotency != NULL && !x->has_next_pass;
-    enum kl_rc rc = has_record ? kl__idempotency_recheck(r, w, err) : KL_OK;
+    enum kl_rc rc = KL_OK;
+    if (has_record) {
+        rc = kl__idempotency_recheck(r, w, err);
+    }
     if (rc == KL_E_END) {
         cmd->durable = true;
         return KL_OK;
@@ -510,8 +513,15 @@ static void begin_transaction(struct kl__txn *x, size_t at) {
         start_optimistic(x);
         return;
     }
-    enter_stage(x, x->writes ? KL__STAGE_SHORT : KL__STAGE_READING);
-    enum kl_rc rc = x->writes ? post_short(x) : kl__run_to_pool(r, run_reads);
+
+    enum kl_rc rc;
+    if (x->writes) {
+        enter_stage(x, KL__STAGE_SHORT);
+        rc = post_short(x);
+    } else {
+        enter_stage(x, KL__STAGE_READING);
+        rc = kl__run_to_pool(r, run_reads);
+    }
     if (rc != KL_OK) {
         r->unit_from = r->unit_to = 0;
         kl__running_leave(r->engine->activity.txns, &x->entry.running);

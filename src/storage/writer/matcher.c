@@ -278,10 +278,18 @@ bool kl__matcher_hand_over(struct kl__writer *w, const struct kl_change *changes
     pthread_mutex_unlock(&m->lock);
 
     struct job job = {.n_changes = n, .commands = commands, .lags = lags};
-    if (!has_thread || (n > 0 && (job.changes = copy_changes(changes, n)) == NULL)) {
+    if (!has_thread) {
         return false;
     }
-    job.snap = n > 0 ? kl_snapshot_take(o->store) : NULL;
+
+    /* The writer continues with later commits, so the job needs its own copy of the changes and of their snapshot. */
+    if (n > 0) {
+        job.changes = copy_changes(changes, n);
+        if (job.changes == NULL) {
+            return false;
+        }
+        job.snap = kl_snapshot_take(o->store);
+    }
     job.preceding = preceding_snapshot;
     preceding_snapshot = NULL;
     enqueue(m, job);

@@ -69,7 +69,10 @@ static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
     enum kl_rc rc = kl__dml_find_key(d, in->key, ret_seq);
 
     /* A trigger may have chosen the key or derived other values from it, so it cannot be generated again. */
-    int col = rc == KL_OK && d->cmd->bound->plan->write->before_insert == NULL ? generated_part(in) : -1;
+    if (rc != KL_OK || d->cmd->bound->plan->write->before_insert != NULL) {
+        return rc;
+    }
+    int col = generated_part(in);
     if (col < 0) {
         return rc;
     }
@@ -103,7 +106,10 @@ static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int6
     enum kl_rc rc = KL_E_NOT_FOUND;
     if (by_key != 0 && (c->any || c->index_id == 0)) {
         *ret_seq = by_key;
-        return c->update ? KL_OK : skip_duplicate(d, KL_CF_PK, in->key);
+        if (c->update) {
+            return KL_OK;
+        }
+        return skip_duplicate(d, KL_CF_PK, in->key);
     }
     for (size_t i = 0; rc == KL_E_NOT_FOUND && i < d->table->n_indexes; i++) {
         const struct kl_index *ix = &d->table->indexes[i];
@@ -127,7 +133,10 @@ static struct kl__max_key *max_key_of(const struct kl__dml *d, size_t rows) {
     kl_key_partition(&partition, &d->scope, d->table->id);
     struct kl__max_key *c = kl__max_key_find(d->shard, kl_key_view(&partition));
     bool should_load = c == NULL && many && kl_batch_count(d->shard->batch) <= MAX_KEY_OPS * rows;
-    return should_load ? kl__max_key_load(d->writer, d->shard, kl_key_view(&partition)) : c;
+    if (should_load) {
+        return kl__max_key_load(d->writer, d->shard, kl_key_view(&partition));
+    }
+    return c;
 }
 
 /* Executes ON CONFLICT DO UPDATE on the existing row old_seq. */
@@ -268,13 +277,19 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
 
     /* The lookup reads through the batch, so it also finds keys that are not committed yet. In a workspace, it misses
      * those that others commit after the snapshot, which validation detects. */
-    enum kl_rc rc = d->table->n_pk > 0 ? find_key(in, &by_key) : KL_E_NOT_FOUND;
+    enum kl_rc rc = KL_E_NOT_FOUND;
+    if (d->table->n_pk > 0) {
+        rc = find_key(in, &by_key);
+    }
     KL_TRY(kl_ignore_missing(rc));
 
     /* A duplicate primary key remains an error if ON CONFLICT names another index that has no match. */
     if (c != NULL && (rc = find_conflict(in, by_key, &seq)) != KL_E_NOT_FOUND) {
         KL_TRY(rc);
-        return c->update ? update_on_conflict(in, seq) : KL_OK;
+        if (c->update) {
+            return update_on_conflict(in, seq);
+        }
+        return KL_OK;
     }
     if (by_key != 0) {
         return kl__dml_fail_duplicate_key(d, in->key, in->vals);
@@ -312,7 +327,10 @@ static enum kl_rc insert_row(struct inserting *in, size_t r) {
     in->row = r;
     in->vals[in->dml->table->n_cols] = kl_val_null(KL_T_BIGINT);
     KL_TRY(kl__dml_finish_row(in->dml, in->dml->cmd->bound->plan->write->insert_policy_filter, in->vals));
-    return in->stream != NULL ? insert_stream_row(in) : insert_stored_row(in);
+    if (in->stream != NULL) {
+        return insert_stream_row(in);
+    }
+    return insert_stored_row(in);
 }
 
 /* ---- skipping invalid rows ---- */
@@ -502,5 +520,8 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
 
     /* STREAM rows cannot be rolled back, so they are appended only after all of them have been checked. */
     rows.n = in.n_stream;
-    return in.n_stream > 0 ? kl__stream_append(d->shard->streams, d->writer, &rows, d->err) : KL_OK;
+    if (in.n_stream > 0) {
+        return kl__stream_append(d->shard->streams, d->writer, &rows, d->err);
+    }
+    return KL_OK;
 }

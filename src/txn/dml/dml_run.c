@@ -75,7 +75,11 @@ static enum kl_rc write_rows(struct kl__dml *d) {
     /* In a data-modifying WITH, the policies must not see the changes of the other items either. */
     const struct kl_plan *p = d->cmd->bound->plan;
     bool reads_before = kl_write_has_subqueries(p) || (d->cmd->unseen_seq > 0 && p->n_subqueries > 0);
-    KL_TRY(reads_before ? d->cmd->with_subqueries(d, write_by_kind) : write_by_kind(d));
+    if (reads_before) {
+        KL_TRY(d->cmd->with_subqueries(d, write_by_kind));
+    } else {
+        KL_TRY(write_by_kind(d));
+    }
     return kl__triggers_queue_statement(d);
 }
 
@@ -131,7 +135,10 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     }
     bool checks_updates = p->kind == KL_PLAN_MERGE || p->write->update_policy_filter != NULL ||
                           (p->kind == KL_PLAN_UPDATE && p->write->insert_policy_filter != NULL);
-    enum kl_rc rc = checks_updates && !is_single_row ? kl_subqueries_read(&d->ev, d->table, d->err) : KL_OK;
+    enum kl_rc rc = KL_OK;
+    if (checks_updates && !is_single_row) {
+        rc = kl_subqueries_read(&d->ev, d->table, d->err);
+    }
     if (rc == KL_OK) {
         rc = write_rows(d);
     }
@@ -280,8 +287,15 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     bool has_policy = plan->kind == KL_PLAN_MERGE || plan->policy_filter != NULL ||
                       plan->write->insert_policy_filter != NULL || plan->write->file_policy_filter != NULL;
     KL_ASSERT(has_policy || !kl_auth_policies_restrict(x->ctx->session, t, policy_command(plan)));
+
     kl__keys_begin(&d);
-    enum kl_rc rc = kl__keys_end(&d, has_policy ? write_with_policies(&d) : write_rows(&d));
+    enum kl_rc rc;
+    if (has_policy) {
+        rc = write_with_policies(&d);
+    } else {
+        rc = write_rows(&d);
+    }
+    rc = kl__keys_end(&d, rc);
     kl_expr__sets_free(sets);
     if (rc == KL_OK && allowance != NULL && t->type != KL_TABLE_STREAM) {
         rc = kl__allowance_reserve(allowance, w->n_changes - w->earlier_changes, err);
@@ -289,7 +303,10 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
 
     /* This is called after an error too, because it releases the counters that a writer thread has used. */
     KL_TRY(kl__dml_end_counters(&d, rc));
-    return x->extend_batch != NULL ? x->extend_batch(x, w, s, err) : KL_OK;
+    if (x->extend_batch != NULL) {
+        return x->extend_batch(x, w, s, err);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
