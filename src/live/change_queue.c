@@ -5,10 +5,17 @@
 #define QUEUE_CHANGES_MAX 1024
 #define QUEUE_BYTES_MAX ((size_t)4 << 20)
 
+static size_t packed_bytes(const struct kl_val *vals, size_t n) {
+    if (vals == NULL) {
+        return 0;
+    }
+    return kl_vals_packed_bytes(vals, n);
+}
+
 struct kl_live__change *kl_live__change_new(struct kl_live *l, const struct kl_live__versions *v) {
     const struct kl_val *before = v->old.vals, *after = v->new_row.vals;
-    size_t n = v->table->n_cols, before_bytes = before != NULL ? kl_vals_packed_bytes(before, n) : 0;
-    size_t bytes = sizeof(struct kl_live__change) + before_bytes + (after != NULL ? kl_vals_packed_bytes(after, n) : 0);
+    size_t n = v->table->n_cols, before_bytes = packed_bytes(before, n);
+    size_t bytes = sizeof(struct kl_live__change) + before_bytes + packed_bytes(after, n);
     if (bytes > QUEUE_BYTES_MAX || l->change_bytes + bytes > l->options.max_backlog_bytes) {
         return NULL;
     }
@@ -29,8 +36,12 @@ struct kl_live__change *kl_live__change_new(struct kl_live *l, const struct kl_l
         kl_vals_pack(after, n, block);
         c->row.after.vals = block;
     }
+
+    /* An update affects only the reads of the columns that it has changed. */
     for (size_t i = 0; before != NULL && after != NULL && i < n; i++) {
-        c->row.columns |= kl_val_same(&before[i], &after[i]) ? 0 : kl_column_bit((int)i);
+        if (!kl_val_same(&before[i], &after[i])) {
+            c->row.columns |= kl_column_bit((int)i);
+        }
     }
     return c;
 }

@@ -89,7 +89,10 @@ struct kl_frame *kl_live_client_take(struct kl_live_client *c) {
 }
 
 struct kl_frame *kl_live_client_take_compressed(struct kl_live_client *c) {
-    return c->head != NULL && kl_live__account_compress(c) ? kl_live_client_take(c) : NULL;
+    if (c->head == NULL || !kl_live__account_compress(c)) {
+        return NULL;
+    }
+    return kl_live_client_take(c);
 }
 
 void kl_live_client_sent(struct kl_live_client *c, size_t bytes) {

@@ -75,12 +75,18 @@ static bool is_watched(const struct kl_delta *delta, const struct kl_read *read)
 /* Returns true if the change has the columns that the plan expects. */
 static bool has_plan_version(const struct kl_plan *plan, const struct kl_live__change *c) {
     const struct kl_table *t;
-    for (size_t i = 0; (t = kl_plan_next_table(plan, &i)) != NULL && t->id != c->row.table;) {
+    for (size_t i = 0; (t = kl_plan_next_table(plan, &i)) != NULL;) {
+        if (t->id == c->row.table) {
+            return t->version == c->version;
+        }
     }
-    for (size_t i = 0; t == NULL && i < plan->n_subqueries; i++) {
-        t = plan->subqueries[i]->table->id == c->row.table ? plan->subqueries[i]->table : NULL;
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        t = plan->subqueries[i]->table;
+        if (t->id == c->row.table) {
+            return t->version == c->version;
+        }
     }
-    return t != NULL && t->version == c->version;
+    return false;
 }
 
 /* Takes the run's snapshot, and the changes since the previous one. */
@@ -88,11 +94,15 @@ static void take_changes(struct run *r) {
     struct kl_live__refresh *f = r->refresh;
     struct kl_live__watch *first = f->watches.at, *end = first + f->watches.n;
     bool is_complete = true, is_reported = false;
+    KL_ASSERT(r->snap == NULL);
+
+    /* The queues are open before the snapshot is taken, so each later commit is queued for the next run. */
     for (struct kl_live__watch *w = first; w < end; w++) {
         is_complete &= kl_live__queue_open(&w->queue);
     }
     r->snap = kl_snapshot_take(f->live->store);
 
+    /* A commit becomes visible before it is reported, so its changes are in the queues only after this wait. */
     int64_t upto = 0;
     for (struct kl_live__watch *w = first; w < end; w++) {
         if (w == first || w->call.shard != w[-1].call.shard) {
@@ -104,6 +114,7 @@ static void take_changes(struct run *r) {
         is_complete &= kl_live__queue_take(&w->queue, upto, &r->changes);
     }
 
+    /* If any change is missing or has other columns, none is used, and the result is read from storage. */
     const struct kl_row_change **rows = kl_xmalloc((r->changes.n + 1) * sizeof(*rows));
     for (size_t i = 0; i < r->changes.n; i++) {
         rows[i] = &r->changes.at[i]->row;
@@ -165,7 +176,9 @@ static enum kl_rc admit_viewers(struct run *r) {
         if (v->admission == NULL || !kl_admission_renew(v->admission, &r->delta)) {
             KL_TRY(admit_viewer(r, v, &spent));
         }
-        newest = newest == NULL && v->admission != NULL ? v : newest;
+        if (newest == NULL && v->admission != NULL) {
+            newest = v;
+        }
     }
 
     /* The maintained state depends on the runner's policy subqueries. */
@@ -235,9 +248,16 @@ static void check_result(struct run *r) {
 
 /* ---- one run ---- */
 
+/* Returns true if a complete run would fail for the same reason as the update of a maintained result. */
+static bool is_final(enum kl_rc rc) {
+    return rc == KL_E_STALE_PLAN || rc == KL_E_WRONG_GROUP || rc == KL_E_TIMEOUT || rc == KL_E_OVERLOADED;
+}
+
 /* Admits the viewers, and computes the rows from the maintained state or else with a complete run. */
 static enum kl_rc compute_result(struct run *r) {
     struct kl_live__refresh *f = r->refresh;
+
+    /* The viewers are tested at the snapshot of the rows, so a removal and a later message cannot be reordered. */
     if (f->viewers != NULL) {
         take_changes(r);
         KL_TRY(admit_viewers(r));
@@ -245,7 +265,9 @@ static enum kl_rc compute_result(struct run *r) {
     if (f->admits_only) {
         return KL_E_END;
     }
-    if (f->maintained == NULL || kl_clock_wall_us() >= f->links_due_us) { /* maintained rows keep their links */
+
+    /* Maintained rows keep their links to files, so the state is built again when one of those is due. */
+    if (f->maintained == NULL || kl_clock_wall_us() >= f->links_due_us) {
         kl_maintained_free(f->maintained);
         f->maintained = NULL;
         f->links_due_us = INT64_MAX;
@@ -256,12 +278,13 @@ static enum kl_rc compute_result(struct run *r) {
             take_changes(r);
         }
         enum kl_rc rc = compute_rows(r, f->result, update_result);
-        if (rc == KL_OK || rc == KL_E_STALE_PLAN || rc == KL_E_WRONG_GROUP || rc == KL_E_TIMEOUT ||
-            rc == KL_E_OVERLOADED) {
+        if (rc == KL_OK || is_final(rc)) {
             return rc;
         }
         kl_live__refresh_pause(f, failure_reason(rc));
     }
+
+    /* Maintenance also evaluates rows outside the result, so only a complete run can decide that the query fails. */
     r->maintenance = (struct kl_maintenance){.is_rebuilt = true, .has_new_reads = true};
     return compute_rows(r, f->result, NULL);
 }

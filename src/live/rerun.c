@@ -375,7 +375,10 @@ static void set_over_budget(struct kl_live__rerun *r, bool is_over_budget) {
 
 /* Records the latest run in each member's row of system.live. */
 static void publish_statistics(struct kl_live__rerun *r) {
-    const char *method = r->run.maintained != NULL ? kl_maintained_method(r->run.maintained) : "complete";
+    const char *method = "complete";
+    if (r->run.maintained != NULL) {
+        method = kl_maintained_method(r->run.maintained);
+    }
     set_over_budget(r, r->run.fallback_reason == over_budget);
     for (struct kl_live__member *m = TAILQ_FIRST(&r->members); m != NULL; m = TAILQ_NEXT(m, rerun_link)) {
         kl_count(&m->run_us, (uint64_t)r->run.run_us / r->n_members);

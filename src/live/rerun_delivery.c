@@ -182,10 +182,12 @@ static void start_member(struct kl_live__sub *s, struct kl_live__update *sent) {
         .leave.run = kl_live__rerun_on_leave,
         .sub = s,
         .latest = sent,
-        .base = sent != NULL ? kl_live__rows_ref(sent->rows) : NULL,
         .unshared_reason = describe_unshared(q),
         .user_len = user.len};
     memcpy(m->user, user.ptr, user.len);
+    if (sent != NULL) {
+        m->base = kl_live__rows_ref(sent->rows);
+    }
 
     kl_live__group_enter(s->group, s);
     pthread_mutex_lock(&h->lock); /* other threads read the member for system.live */

@@ -489,9 +489,13 @@ static void emit_rows(struct differ *t, bool inserts) {
     const uint32_t *origins = (const uint32_t *)r->origins.data;
     for (size_t i = 0, n = pending_rows(r), n_added = 0; i < n; i++) {
         bool is_kept = origins[i] != NEW_ROW;
-        const struct kl_live__cells row = {
-            is_kept ? kl_live__row_text(&r->last, origins[i]) : kl_live__row_text(&t->added, n_added++),
-            t->positions != NULL ? t->positions[i] : 0};
+        struct kl_live__cells row = {.position = t->positions != NULL ? t->positions[i] : 0};
+        if (is_kept) {
+            row.text = kl_live__row_text(&r->last, origins[i]);
+        } else {
+            row.text = kl_live__row_text(&t->added, n_added++);
+        }
+
         if (inserts && t->previous[i] == NEW_ROW) {
             emit_change(t, NULL, &row);
         } else if (!inserts && t->previous[i] != NEW_ROW) {
@@ -544,7 +548,10 @@ static bool pair_rows(struct differ *t) {
         kl_live__row_match_init(&m, &replaced, &t->added, r->schema->row_key, r->schema->n_row_key, r->schema->n_cells);
     for (size_t i = 0, n_added = 0; ok && i < n; i++) {
         t->previous[i] = origins[i];
-        size_t paired = origins[i] == NEW_ROW ? kl_live__row_match_old(&m, n_added++) : 0;
+        if (origins[i] != NEW_ROW) {
+            continue;
+        }
+        size_t paired = kl_live__row_match_old(&m, n_added++);
         if (paired > 0) {
             t->previous[i] = index_of[paired - 1];
             t->continues[t->previous[i]] = true;

@@ -146,7 +146,9 @@ static struct kl_live__change *change_to_queue(struct notification *n, struct kl
     }
     if (n->copy == NULL) {
         kl_live__decode_versions(&n->registry->arena, n->versions, n->versions->change->table);
-        n->copy = n->versions->broken ? NULL : kl_live__change_new(n->registry->live, n->versions);
+        if (!n->versions->broken) {
+            n->copy = kl_live__change_new(n->registry->live, n->versions);
+        }
     }
     return n->copy;
 }
@@ -162,8 +164,12 @@ static void notify_watch(void *ctx, void *watch) {
         w->commit_no = r->commit_no;
         kl_live__batch_invalidate(r, w);
     }
-    if (w->closed_no != r->commit_no &&
-        (!w->queue.is_open || !kl_live__queue_push(&w->queue, change_to_queue(n, w->part)))) {
+    if (w->closed_no == r->commit_no) {
+        return;
+    }
+
+    bool is_queued = w->queue.is_open && kl_live__queue_push(&w->queue, change_to_queue(n, w->part));
+    if (!is_queued) {
         w->closed_no = r->commit_no;
         w->part->n_notified++;
     }

@@ -64,7 +64,9 @@ struct kl_maintained *kl_maintained_new(const struct kl_plan *plan, size_t max_b
         m->root = &m->single_select;
     }
     *ret_reason = kl_shape__obstacle(plan);
-    *ret_reason = *ret_reason != NULL ? *ret_reason : choose_method(m);
+    if (*ret_reason == NULL) {
+        *ret_reason = choose_method(m);
+    }
     if (*ret_reason != NULL) {
         free(m);
         return NULL;
@@ -135,9 +137,14 @@ static enum kl_rc run_nested(
         return rc;
     }
 
-    const struct kl_totals_key key = {run->query, run->outer_params, run->n_outer_params};
-    enum kl_rc rc = unit != NULL ? kl_totals__run(u, run->query, &key, ev, run->sink, err) : KL_E_DECLINED;
-    return rc == KL_E_DECLINED ? kl_joins__run_nested(run, ev, err) : rc;
+    if (unit != NULL) {
+        const struct kl_totals_key key = {run->query, run->outer_params, run->n_outer_params};
+        enum kl_rc rc = kl_totals__run(u, run->query, &key, ev, run->sink, err);
+        if (rc != KL_E_DECLINED) {
+            return rc;
+        }
+    }
+    return kl_joins__run_nested(run, ev, err);
 }
 
 /* Runs the statement's query as one unit. Returns KL_E_DECLINED if that has not used any maintained state. */
@@ -153,29 +160,48 @@ static enum kl_rc evaluate_whole(struct kl_update *u, struct kl_err *err) {
     return m->divided != NULL || m->whole.totals != NULL ? KL_OK : KL_E_DECLINED;
 }
 
+/* Builds the state or applies the changes to it, and sends the result unless it is unchanged. */
 static enum kl_rc update_state(struct kl_update *u, struct kl_err *err) {
     struct kl_maintained *m = u->state;
     bool has_changed = !m->is_built;
-    if (m->divided != NULL) {
-        KL_TRY(m->is_built ? kl_parts__update(u, &has_changed, err) : kl_parts__build(u, err));
+    if (m->divided != NULL && m->is_built) {
+        KL_TRY(kl_parts__update(u, &has_changed, err));
+    } else if (m->divided != NULL) {
+        KL_TRY(kl_parts__build(u, err));
     }
+
+    /* The result is a function of the parts and of what the whole query has read, so nothing else can change it. */
     has_changed |= kl_unit__is_stale(m, &m->whole, u->io->delta);
     u->io->is_unchanged = !has_changed;
     if (!has_changed) {
         return KL_OK;
     }
-    return m->root == m->divided ? kl_parts__send(m, u->io->sink, u->io, err) : evaluate_whole(u, err);
+
+    if (m->root == m->divided) {
+        return kl_parts__send(m, u->io->sink, u->io, err);
+    }
+    return evaluate_whole(u, err);
+}
+
+/* Returns true if the changes cannot be applied to the state, or if that would cost more than building it again. */
+static bool needs_rebuild(struct kl_maintained *m, const struct kl_delta *delta) {
+    if (kl_dependencies__missed(&m->common, delta) || kl_dependencies__missed(&m->parts.outer_rows, delta)) {
+        return true;
+    }
+    if (delta->n * m->parts.n_parts > MATCHES_MAX) {
+        return true;
+    }
+    return kl_dependencies__changed(&m->common, delta); /* any part may depend on those rows */
 }
 
 enum kl_rc kl_maintained_update(
     struct kl_maintained *m, struct kl_maintenance *io, struct kl_eval *ev, struct kl_err *err) {
-    const struct kl_delta *delta = io->delta;
-    if (kl_dependencies__missed(&m->common, delta) || kl_dependencies__missed(&m->parts.outer_rows, delta) ||
-        delta->n * m->parts.n_parts > MATCHES_MAX || kl_dependencies__changed(&m->common, delta)) {
+    if (needs_rebuild(m, io->delta)) {
         clear_state(m);
     }
     io->is_rebuilt = io->has_new_reads = !m->is_built;
 
+    /* The executor calls the hook for each nested query, and reuses the sets, which `common` has shown to be current. */
     struct kl_update u = {.hook.run = run_nested, .state = m, .io = io, .ev = ev, .reads = ev->reads};
     KL_ASSERT(ev->subqueries->sets == NULL && ev->reads->n == 0);
     ev->subqueries->sets = m->sets;

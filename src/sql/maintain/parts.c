@@ -52,7 +52,10 @@ static bool may_have_boundary(const struct kl_parts *p) {
 static enum kl_rc put_part(struct kl_maintained *m, struct kl_part *part, const struct kl_val *outer, int64_t seq) {
     struct kl_parts *p = &m->parts;
     size_t n_slots = p->select->steps->n_slots, bytes = kl_maintain__encode(outer + p->n_outer_keys, n_slots, NULL);
-    char *block = p->n_parts < PARTS_MAX ? kl_maintain__copy(m, bytes, outer, p->n_outer_keys) : NULL;
+    if (p->n_parts >= PARTS_MAX) {
+        return KL_E_TOO_LARGE;
+    }
+    char *block = kl_maintain__copy(m, bytes, outer, p->n_outer_keys);
     if (block == NULL) {
         return KL_E_TOO_LARGE;
     }
@@ -220,9 +223,14 @@ static enum kl_rc evaluate_part(
     kl_maintain__decode(part->block, outer.first->vals, n_slots);
     const struct kl_totals_key key = {m->divided, outer.first->vals, n_slots};
 
+    /* The query runs with the outer row in place of its first table. Its other reads become the part's dependencies. */
+    KL_ASSERT(part->state == STALE && u->unit == NULL);
     u->unit = &part->unit;
     first->substitute = &outer;
-    enum kl_rc rc = query->n_steps > 1 ? kl_totals__run(u, query, &key, u->ev, &sink.sink, err) : KL_E_DECLINED;
+    enum kl_rc rc = KL_E_DECLINED;
+    if (query->n_steps > 1) {
+        rc = kl_totals__run(u, query, &key, u->ev, &sink.sink, err);
+    }
     if (rc == KL_E_DECLINED) {
         rc = kl_joins__run_steps(query, false, u->ev, &sink.sink, NULL, err);
     }
@@ -443,14 +451,21 @@ static enum kl_rc test_outer_row(const struct kl_parts *p, const struct kl_row_v
     return KL_OK;
 }
 
+/* Returns the part of a version of an outer row, or NULL. */
+static struct kl_part *find_part(const struct kl_parts *p, const struct kl_row_version *row) {
+    for (size_t i = 0; row->vals != NULL && i < p->n_parts; i++) {
+        if (p->parts[i]->seq == row->seq) {
+            return p->parts[i];
+        }
+    }
+    return NULL;
+}
+
 /* Creates, replaces or removes the part of a changed row of the first table. */
 static enum kl_rc change_outer_row(struct kl_update *u, const struct kl_row_change *c, struct kl_err *err) {
     struct kl_parts *p = &u->state->parts;
     const struct kl_step *step = p->select->steps;
-    struct kl_part *part = NULL;
-    for (size_t i = 0; c->before.vals != NULL && part == NULL && i < p->n_parts; i++) {
-        part = p->parts[i]->seq == c->before.seq ? p->parts[i] : NULL;
-    }
+    struct kl_part *part = find_part(p, &c->before);
 
     struct kl_arena_mark mark = kl_arena_mark(u->ev->arena);
     struct kl_val *outer = KL_ARENA_ARRAY(u->ev->arena, struct kl_val, p->n_outer_keys + step->n_slots + 1);
@@ -476,6 +491,9 @@ enum kl_rc kl_parts__update(struct kl_update *u, bool *ret_changed, struct kl_er
     struct kl_maintained *m = u->state;
     struct kl_parts *p = &m->parts;
     const struct kl_delta *delta = u->io->delta;
+    KL_ASSERT(m->is_built);
+
+    /* A part changes only with a row that it has read, such as a reaction to its message, or with its outer row. */
     for (size_t i = 0; i < p->n_parts; i++) {
         if (p->parts[i]->unit.dependencies.n > 0 && kl_unit__is_stale(m, &p->parts[i]->unit, delta)) {
             p->parts[i]->state = STALE;
@@ -492,11 +510,19 @@ enum kl_rc kl_parts__update(struct kl_update *u, bool *ret_changed, struct kl_er
     if (!*ret_changed) {
         return KL_OK;
     }
-    do { /* no part is evaluated twice, because its new rows have their output */
+
+    /* Other rows can move back into the slice, and then need their output again. The loop ends, because an evaluated
+     * part has the output of all its rows. */
+    do {
         KL_TRY(evaluate_stale_parts(u, err));
         mark_returned_parts(p);
     } while (sweep_parts(m));
-    return is_complete(p) ? trim_parts(m) : read_parts(u, 2 * SPARE_ROWS, err);
+
+    /* If deletions have used up the spare rows, the rest of the result is beyond the boundary. */
+    if (!is_complete(p)) {
+        return read_parts(u, 2 * SPARE_ROWS, err);
+    }
+    return trim_parts(m);
 }
 
 /* ---- the result ---- */
@@ -522,11 +548,15 @@ enum kl_rc kl_parts__send(
             row->position = NOT_SENT;
             continue;
         }
-        bool is_kept = io != NULL && row->position != NOT_SENT;
-        KL_ASSERT(is_kept || row->has_output);
-        KL_TRY(is_kept ? io->keep(io->ctx, row->position, err)
-                       : sink->row(sink, row->vals + p->select->n_order_requested, err));
+        if (io != NULL && row->position != NOT_SENT) {
+            KL_TRY(io->keep(io->ctx, row->position, err));
+        } else {
+            KL_ASSERT(row->has_output);
+            KL_TRY(sink->row(sink, row->vals + p->select->n_order_requested, err));
+        }
         row->position = n++;
+
+        /* The caller now stores the output, and a part with dependencies can compute it again. */
         if (io != NULL && row->has_output && row->part->unit.dependencies.n > 0) {
             drop_output(m, &p->rows[i]);
         }
