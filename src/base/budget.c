@@ -445,8 +445,8 @@ enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
     size_t user_limit = c->budget->user_limit;
     if (c->refused > user_limit) {
         return kl_fail(err, KL_E_TOO_LARGE,
-            "request exceeds the per-user memory limit of %zu bytes (limits.user_memory_bytes); fetch fewer rows at a "
-            "time",
+            "request exceeds the per-user memory limit of %zu bytes (limits.user_memory_bytes); read or change "
+            "fewer rows at a time",
             user_limit);
     }
     if (c->by_others) {
