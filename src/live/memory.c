@@ -179,13 +179,23 @@ static void cut_tenant(struct kl_live__memory *m, struct kl_live__tenant *t, siz
     qsort(subs, n, sizeof(*subs), compare_victims);
 
     /* The slack applies only if the account exceeds the level even without the results that have grown. */
-    size_t goal = level;
-    for (size_t i = 0; t->kept > goal; i++) {
-        KL_ASSERT(i < n);
-        if (growth_of(subs[i]) == 0) {
+    size_t goal = level, kept = t->kept, n_chosen = 0;
+    for (; kept > goal; n_chosen++) {
+        KL_ASSERT(n_chosen < n);
+        if (growth_of(subs[n_chosen]) == 0) {
             goal = KL_MAX(level - level / SLACK_PARTS, m->ordinary_bytes);
         }
-        evict(m, subs[i]);
+        kept -= sub_bytes(subs[n_chosen]);
+    }
+
+    /* A large result late in that order can make the eviction of earlier ones unnecessary. */
+    while (n_chosen > 0) {
+        struct kl_live__sub *s = subs[--n_chosen];
+        if (kept + sub_bytes(s) <= goal) {
+            kept += sub_bytes(s);
+        } else {
+            evict(m, s);
+        }
     }
 }
 

@@ -166,6 +166,24 @@ test('the growth of a shared result costs a viewer only that subscription', asyn
   assert.deepEqual([lost(viewer), lost(crowd)], [['shared/0'], []]);
 });
 
+test('a result that was large from its start does not cost a viewer the small ones that have grown', async () => {
+  await root.ok(`UPDATE notes SET size = ${1300 * KIB} WHERE id = 2`);
+  const viewer = await open(ann);
+  await subscribe(viewer, 'own', [following(1)]);
+  await subscribe(viewer, 'shared', [following(2)]);
+  await root.ok('UPDATE notes SET size = 5000 WHERE id = 1');
+  await viewer.sync();
+
+  await attack();
+  await subscribe(
+    await open(root),
+    'crowd',
+    CROWD.slice(0, 24).map((name) => as(name, sized(150))),
+  );
+  await viewer.sync();
+  assert.deepEqual(lost(viewer), ['shared/0']);
+});
+
 test('if only ordinary accounts remain, a new subscription is rejected until there is space', async () => {
   const socket = await open(root);
   for (const name of CROWD) {
