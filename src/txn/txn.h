@@ -31,8 +31,8 @@
 #include "txn/dml/dml.h"
 
 struct kl__workspace;
-/* Returns the memory budget for a transaction. One of a trusted account, which is not `is_limited`, may need more than a
- * user's share. */
+/* Returns the memory budget for a transaction. One of a trusted account, which is not `is_limited`, may need more than
+ * a user's share. */
 struct kl_budget *kl__workspace_budget(const struct kl_engine *e, bool is_limited);
 /* Creates a workspace, which holds a transaction's snapshot, uncommitted changes and read set. It starts empty and
  * without a snapshot. Its memory is accounted to `charge`, which the caller begins on kl__workspace_budget. */

@@ -201,7 +201,8 @@ enum kl_rc kl_maintained_update(
     }
     io->is_rebuilt = io->has_new_reads = !m->is_built;
 
-    /* The executor calls the hook for each nested query, and reuses the sets, which `common` has shown to be current. */
+    /* The executor calls the hook for each nested query, and reuses the sets, which `common` has shown to be
+     * current. */
     struct kl_update u = {.hook.run = run_nested, .state = m, .io = io, .ev = ev, .reads = ev->reads};
     KL_ASSERT(ev->subqueries->sets == NULL && ev->reads->n == 0);
     ev->subqueries->sets = m->sets;
