@@ -1,6 +1,7 @@
 /* See operations.h. A take_* function consumes its part of a form, and returns false if the statement differs. */
 #include "sql/operations.h"
 #include "auth/privilege.h"
+#include "catalog/domain.h"
 #include "catalog/index.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/func/func.h"
@@ -399,16 +400,28 @@ bool kl_sql_match_operation(
     return take(f, "select") && match_select(f);
 }
 
-/* ---- entries that users cannot use ---- */
+/* ---- examples ---- */
 
-static struct kl_session any_user(void) {
-    const struct kl_slice name = KL_S("user");
+struct kl_session kl_sql_any_user(void) {
+    const struct kl_slice name = KL_S("00000000-0000-4000-8000-000000000000"); /* auth.uid() requires a UUID */
     return (struct kl_session){
         .user = name, .role = KL_ROLE_USER, .actor = name, .actor_role = KL_ROLE_USER, .ns = KL_S("default")};
 }
 
-/* Appends a statement that needs all the privileges of an operation, and returns the number of its parameters. */
-static size_t put_example(const struct kl_table *t, unsigned operation, struct kl_buf *out) {
+bool kl_sql_column_is_required(const struct kl_column *c) {
+    const bool lacks_default = c->def.kind == KL_DEFAULT_NONE && kl_column_default_sql(c).len == 0;
+    return !kl_column_accepts_null(c) && (lacks_default || (c->def.kind == KL_DEFAULT_LITERAL && c->def.value.null));
+}
+
+/* The form of an example. If it is zeroed, the example needs all the privileges of its operation. */
+struct example {
+    bool is_minimal;     /* an INSERT has only the required columns, and a SELECT does not name _seq */
+    const uint16_t *key; /* the columns that identify the row of an UPDATE or DELETE instead of _seq */
+    size_t n_key;
+};
+
+/* Appends a statement of an allowed operation, and returns the number of its parameters. */
+static size_t put_example(const struct kl_table *t, unsigned operation, struct example form, struct kl_buf *out) {
     static const char *const heads[] = {[KL_PRIVILEGE_SELECT] = "SELECT *, _seq FROM ",
         [KL_PRIVILEGE_INSERT] = "INSERT INTO ",
         [KL_PRIVILEGE_UPDATE] = "UPDATE ",
@@ -416,12 +429,12 @@ static size_t put_example(const struct kl_table *t, unsigned operation, struct k
     bool inserts = operation == KL_PRIVILEGE_INSERT;
     const char *separator = inserts ? " (" : " SET ";
     size_t n = 0;
-    kl_buf_puts(out, heads[operation]);
+    kl_buf_puts(out, operation == KL_PRIVILEGE_SELECT && form.is_minimal ? "SELECT * FROM " : heads[operation]);
     kl_name_print(t->ns, out);
     kl_buf_putc(out, '.');
     kl_name_print(t->name, out);
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (kl_column_operations(t, i) & operation) {
+        if (kl_column_operations(t, i) & operation && (!form.is_minimal || kl_sql_column_is_required(&t->cols[i]))) {
             kl_buf_puts(out, n++ == 0 ? separator : ", ");
             kl_name_to_sql(kl_slice_str(t->cols[i].name), out);
             if (!inserts) {
@@ -435,12 +448,77 @@ static size_t put_example(const struct kl_table *t, unsigned operation, struct k
             kl_buf_printf(out, "%s$%zu", i == 1 ? ") VALUES (" : ", ", i);
         }
         kl_buf_puts(out, n > 0 ? ")" : " DEFAULT VALUES");
-    } else if (operation != KL_PRIVILEGE_SELECT) {
+    } else if (operation != KL_PRIVILEGE_SELECT && form.n_key == 0) {
         kl_buf_printf(out, " WHERE _seq = $%zu", ++n);
+    }
+    for (size_t i = 0; i < form.n_key; i++) {
+        kl_buf_puts(out, i == 0 ? " WHERE " : " AND ");
+        kl_name_to_sql(kl_slice_str(t->cols[form.key[i]].name), out);
+        kl_buf_printf(out, " = $%zu", ++n);
     }
     kl_buf_puts(out, t->privileges.returning & operation ? " RETURNING *" : "");
     return n;
 }
+
+enum kl_rc kl_sql_each_example(
+    const struct kl_table *t, unsigned operation, kl_sql_visit_example *visit, void *ctx, struct kl_err *err) {
+    const int id = kl_table_col(t, KL_S("id"));
+    const uint16_t id_key = (uint16_t)id;
+    struct example forms[3] = {0};
+    size_t n = 1;
+    if (operation & (KL_PRIVILEGE_SELECT | KL_PRIVILEGE_INSERT)) {
+        forms[n++].is_minimal = true;
+    } else {
+        forms[n++] = (struct example){.key = t->pk, .n_key = t->n_pk};
+        forms[n++] = (struct example){.key = &id_key, .n_key = id >= 0};
+    }
+
+    for (size_t i = 0; i < n; i++) {
+        kl_auto_buf sql = {0};
+        put_example(t, operation, forms[i], &sql);
+        KL_TRY(sql.failed ? kl_sql__no_memory(err) : visit(ctx, kl_buf_view(&sql), err));
+    }
+    return KL_OK;
+}
+
+/* Appends a call with those of the function's first n arguments that are allowed. */
+static void put_call(
+    const char *ns, const struct kl_function *f, const struct kl_function_header *h, size_t n, struct kl_buf *out) {
+    kl_name_print(ns, out);
+    kl_buf_putc(out, '.');
+    kl_name_to_sql(kl_slice_str(f->name), out);
+    kl_buf_putc(out, '(');
+    for (size_t i = 0, n_params = 0; i < n; i++) {
+        if (kl_arguments_have(f->allowed_arguments, kl_slice_str(h->names[i]))) {
+            kl_buf_puts(out, n_params > 0 ? ", " : "");
+            kl_name_to_sql(kl_slice_str(h->names[i]), out);
+            kl_buf_printf(out, " => $%zu", ++n_params);
+        }
+    }
+    kl_buf_putc(out, ')');
+}
+
+enum kl_rc kl_sql_each_call_example(
+    const char *ns, const struct kl_function *f, kl_sql_visit_example *visit, void *ctx, struct kl_err *err) {
+    static const char *const heads[] = {"SELECT ", "SELECT * FROM "};
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    struct kl_function_header h;
+    KL_TRY(kl_sql_function_header(f->definition, &arena, &h, err));
+
+    const size_t counts[] = {h.n_arguments, h.n_arguments - h.n_defaults};
+    for (size_t i = 0; i < (h.n_defaults > 0 ? KL_LEN(counts) : 1); i++) {
+        for (size_t k = kl_function_returns_rows(&h); k < KL_LEN(heads); k++) {
+            kl_auto_buf sql = {0};
+            kl_buf_puts(&sql, heads[k]);
+            put_call(ns, f, &h, counts[i], &sql);
+            KL_TRY(sql.failed ? kl_sql__no_memory(err) : visit(ctx, kl_buf_view(&sql), err));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- entries that users cannot use ---- */
 
 /* Returns true if a write that does not come from a watch can identify a row. */
 static bool has_simple_key(const struct kl_table *t) {
@@ -458,7 +536,7 @@ enum kl_rc kl_sql_check_operation(
     kl_auto_buf sql = {0};
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
-    size_t n = put_example(t, operation, &sql);
+    size_t n = put_example(t, operation, (struct example){0}, &sql);
     struct kl_val *params = KL_ARENA_ARRAY(&arena, struct kl_val, n + 1);
     if (sql.failed || params == NULL) {
         return kl_sql__no_memory(err);
@@ -467,7 +545,7 @@ enum kl_rc kl_sql_check_operation(
         params[i] = kl_val_null(KL_T_NULL);
     }
 
-    const struct kl_session session = any_user();
+    const struct kl_session session = kl_sql_any_user();
     const struct kl_sql_ctx ctx = {.cat = cat, .session = &session, .http_options = true};
     struct kl_bound bound;
     KL_TRY(kl_sql_bind(&ctx, kl_buf_view(&sql), params, n, &arena, &bound, err));
@@ -491,7 +569,7 @@ enum kl_rc kl_sql_check_allowed_call(
     const struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_err *err) {
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
-    const struct kl_session session = any_user();
+    const struct kl_session session = kl_sql_any_user();
     struct kl_function_header h;
     KL_TRY(kl_auth_need_usage(&session, cat, kl_slice_str(ns), err));
     KL_TRY(kl_sql_function_header(f->definition, &arena, &h, err));

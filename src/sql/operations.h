@@ -17,6 +17,7 @@
 #ifndef KL_SQL_OPERATIONS_H
 #define KL_SQL_OPERATIONS_H
 
+#include "auth/auth.h"
 #include "catalog/allow_list.h"
 
 struct kl_operation_request {
@@ -34,5 +35,19 @@ enum kl_rc kl_sql_check_operation(struct kl_cat *cat, const struct kl_table *t, 
 /* Does the same for an allowed function of the namespace `ns`. */
 enum kl_rc kl_sql_check_allowed_call(
     const struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_err *err);
+
+/* Returns a session with the role `user` that belongs to no account. It can only bind statements. */
+struct kl_session kl_sql_any_user(void);
+/* Returns true if an INSERT fails unless it or a trigger supplies a value for the column. */
+bool kl_sql_column_is_required(const struct kl_column *c);
+/* Receives an example, which is valid only during the call. */
+typedef enum kl_rc kl_sql_visit_example(void *ctx, struct kl_slice sql, struct kl_err *err);
+/* Visits the extreme forms of an allowed operation: with the most and the fewest columns, and with each key that the
+ * SDKs use. An example may be repeated, and the table need not admit it. */
+enum kl_rc kl_sql_each_example(
+    const struct kl_table *t, unsigned operation, kl_sql_visit_example *visit, void *ctx, struct kl_err *err);
+/* Does the same for an allowed function of the namespace `ns`, with the most and the fewest arguments. */
+enum kl_rc kl_sql_each_call_example(
+    const char *ns, const struct kl_function *f, kl_sql_visit_example *visit, void *ctx, struct kl_err *err);
 
 #endif

@@ -333,7 +333,7 @@ struct kl__pg_filler {
 };
 extern const struct kl__pg_filler kl__pg_table_fillers[], kl__pg_type_fillers[], kl__pg_server_fillers[],
     kl__pg_information_schema_fillers[];
-kl__pg_fill kl__pg_fill_depend;
+kl__pg_fill kl__pg_fill_depend, kl__pg_fill_allowed_requests;
 
 /* ---- rel_routines.c ---- */
 kl__pg_fill kl__pg_fill_trigger;

@@ -373,4 +373,4 @@ const struct kl__pg_filler kl__pg_type_fillers[] = {{"pg_type", fill_type}, {"pg
     {"pg_available_extension_versions", fill_available_versions}, {"pg_proc", fill_proc},
     {"pg_trigger", kl__pg_fill_trigger}, {"pg_opclass", fill_opclass}, {"pg_am", fill_am},
     {"pg_collation", fill_collation}, {"pg_language", fill_language}, {"pg_get_keywords", fill_keywords},
-    {"kalam_definitions", kl__pg_fill_definitions}, {NULL}};
+    {"kalam_definitions", kl__pg_fill_definitions}, {"kalam_allowed_requests", kl__pg_fill_allowed_requests}, {NULL}};

@@ -1,0 +1,388 @@
+/* Implements kalam_allowed_requests() and kalam_describe_operation(), with which `kalam migrate` finds the requests
+ * that a migration breaks. They bind SQL as the role `user` against the statement's catalog, which includes the
+ * uncommitted changes of its transaction. No plan is run or cached. Runs in the query pool.
+ *
+ * A description is one of these JSON objects:
+ *
+ *   {"error": message}
+ *   {"parameters": [type, ...], "columns": [[statement number, name, type], ...], "omitted": [column, ...]}
+ *
+ * "omitted" has the columns for which an INSERT supplies no value, although they require one. That is not an error,
+ * because a trigger may fill them. */
+#include "sql/bind/routine/call.h"
+#include "sql/operations.h"
+#include "sql/plan/merge.h"
+#include "system/pg_catalog/internal.h"
+
+#include <openssl/sha.h>
+#include <stdlib.h>
+
+#define ID_BYTES 16
+
+/* One SQL string that is being described. */
+struct binding {
+    struct kl_sql_budget budget;
+    struct kl_session session;
+    struct kl_cat *cat;
+    struct kl_arena arena;
+    struct kl_type *types; /* the inferred types of the parameters */
+    struct kl_val *vals;
+    size_t n_params;
+    size_t number;                  /* of the current statement, starting at 1 */
+    struct kl_buf columns, omitted; /* the elements of those arrays */
+};
+
+static void binding_deinit(struct binding *b) {
+    kl_arena_deinit(&b->arena);
+    kl_buf_deinit(&b->columns);
+    kl_buf_deinit(&b->omitted);
+}
+
+/* ---- the results of a plan ---- */
+
+static void put_type(struct kl_type type, struct kl_buf *out) {
+    kl_buf_putc(out, '"');
+    kl_type_sql_name(type.id == KL_T_NULL ? KL_TYPE(TEXT) : type, out);
+    kl_buf_putc(out, '"');
+}
+
+static void add_columns(struct binding *b, const struct kl_sink_col *cols, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_printf(&b->columns, "%s[%zu,", b->columns.len > 0 ? "," : "", b->number);
+        kl_json_str(&b->columns, cols[i].name);
+        kl_buf_putc(&b->columns, ',');
+        put_type(cols[i].type, &b->columns);
+        kl_buf_putc(&b->columns, ']');
+    }
+}
+
+/* Adds the columns that a plan returns. Those of other commands do not depend on the schema. */
+static void add_result(struct binding *b, const struct kl_plan *p) {
+    if (p->kind == KL_PLAN_SUBSCRIBE && p->query != NULL) {
+        add_result(b, p->query);
+    } else if (p->kind == KL_PLAN_SUBSCRIBE) {
+        add_columns(b, p->live->desc, p->live->n_cols);
+    } else if (p->kind == KL_PLAN_SELECT && !kl_sql_call_has_no_result(p)) {
+        add_columns(b, p->select->cols, p->select->n_output);
+    } else if (kl_plan_is_dml(p)) {
+        add_columns(b, p->write->ret_cols, p->write->n_returning);
+    }
+}
+
+/* Returns true if every row of the INSERT has a value other than DEFAULT for the column. */
+static bool supplies_column(const struct kl_plan_insert *insert, size_t col) {
+    size_t target = 0;
+    while (target < insert->n_targets && insert->targets[target] != col) {
+        target++;
+    }
+    bool supplies = target < insert->n_targets;
+    for (size_t row = 0; supplies && insert->cells != NULL && row < insert->n_rows; row++) {
+        supplies = insert->cells[row * insert->n_targets + target] != NULL;
+    }
+    return supplies;
+}
+
+static void add_omitted(struct binding *b, const struct kl_table *t, const struct kl_plan_insert *insert) {
+    for (size_t i = 0; i < t->n_cols; i++) {
+        if (kl_sql_column_is_required(&t->cols[i]) && !supplies_column(insert, i)) {
+            kl_autofree char *name = kl_xprintf("%s.%s", t->qualified.ptr, t->cols[i].name);
+            kl_buf_puts(&b->omitted, b->omitted.len > 0 ? "," : "");
+            kl_json_str(&b->omitted, kl_slice_str(name));
+        }
+    }
+}
+
+/* Records the properties of the plan of a statement, or of one of its steps. */
+static enum kl_rc add_plan(struct binding *b, const struct kl_plan *p, bool is_last_step, struct kl_err *err) {
+    if (is_last_step) {
+        add_result(b, p);
+    }
+    if (p->kind == KL_PLAN_INSERT) {
+        add_omitted(b, p->table, p->insert);
+    }
+    for (size_t i = 0; p->kind == KL_PLAN_MERGE && i < p->merge->n_actions; i++) {
+        const struct kl_merge_action *action = &p->merge->actions[i];
+        if (!action->does_nothing && action->kind == KL_PLAN_INSERT) {
+            add_omitted(b, p->table, action->insert);
+        }
+    }
+    if (p->kind == KL_PLAN_USE) {
+        b->session.ns = kl_arena_dup(&b->arena, p->name);
+    }
+    return b->session.ns.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+}
+
+/* ---- binding ---- */
+
+/* Binds a statement, or each step of a data-modifying WITH. The first pass infers the types of the parameters, and
+ * records the plans. */
+static enum kl_rc bind_steps(struct binding *b, struct kl_slice sql, bool is_first, struct kl_err *err) {
+    struct kl_sql_step *steps = NULL;
+    size_t n_steps = 0;
+    if (!kl_sql_is_command(sql)) {
+        KL_TRY(kl_sql_steps(sql, &b->budget, &b->arena, &steps, &n_steps, err));
+    }
+
+    /* The later steps need the plans and the result tables of the earlier ones. */
+    const size_t n = KL_MAX(n_steps, (size_t)1);
+    kl_autofree struct kl_bound *bound = kl_xcalloc(n, sizeof(*bound));
+    kl_autofree struct kl_cte_result *results = kl_xcalloc(n, sizeof(*results));
+    struct kl_sql_ctx ctx = {.cat = b->cat,
+        .session = &b->session,
+        .http_options = true,
+        .executor = KL_EXECUTOR_NATIVE,
+        .cte_results = results,
+        .inferred = is_first ? b->types : NULL,
+        .budget = &b->budget};
+    enum kl_rc rc = KL_OK;
+    size_t n_bound = 0;
+    for (size_t i = 0; rc == KL_OK && i < n; i++) {
+        struct kl_table *rows = NULL;
+        ctx.step = n_steps > 0 ? &steps[i] : NULL;
+        rc = kl_sql_bind(&ctx, sql, b->vals, b->n_params, &b->arena, &bound[i], err);
+        n_bound += rc == KL_OK;
+        if (rc == KL_OK && is_first) {
+            rc = add_plan(b, bound[i].plan, i == n - 1, err);
+        }
+        if (rc == KL_OK && ctx.step != NULL) {
+            rc = kl_sql_cte_result_table(ctx.step, bound[i].plan, KL_ROWS_TABLE_BASE + (uint32_t)i, &rows, err);
+        }
+        if (rows != NULL) {
+            results[ctx.n_cte_results++] = (struct kl_cte_result){ctx.step->name, rows, bound[i].plan};
+        }
+    }
+
+    for (size_t i = 0; i < n_bound; i++) {
+        kl_bound_release(&bound[i]);
+        kl_table_unref(results[i].table);
+    }
+    return rc;
+}
+
+/* Returns true if a parameter may occur several times in the statement. */
+static bool repeats_parameter(struct kl_slice sql) {
+    struct kl_lexer lexer;
+    struct kl_tok tok;
+    uint64_t highest = 0, n;
+    kl_sql__scan_init(&lexer, sql);
+    for (kl_sql__scan(&lexer, &tok); tok.kind != KL_TOK_END && tok.kind != KL_TOK_BAD; kl_sql__scan(&lexer, &tok)) {
+        if (tok.kind == KL_TOK_PARAM && kl_parse_u64(kl_slice_from(tok.text, 1), &n)) {
+            if (n <= highest) {
+                return true;
+            }
+            highest = n;
+        }
+    }
+    return false;
+}
+
+/* Binds a statement with the same placeholders as request/describe.c. A command reads its parameters during parsing.
+ * In any other statement, each gets the type of its first use. Only if it has another use can that type be wrong, so
+ * only then is the statement bound again with typed values, which doubles the time. */
+static enum kl_rc bind_statement(struct binding *b, struct kl_slice sql, struct kl_err *err) {
+    if (kl_sql_is_command(sql)) {
+        for (size_t i = 0; i < b->n_params; i++) {
+            b->vals[i] = kl_pg_untyped_text(KL_TYPE(TEXT), KL_S("1"));
+        }
+        return bind_steps(b, sql, true, err);
+    }
+
+    for (size_t i = 0; i < b->n_params; i++) {
+        b->vals[i] = kl_pg_null(b->types[i]);
+    }
+    KL_TRY(bind_steps(b, sql, true, err));
+    if (!repeats_parameter(sql)) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < b->n_params; i++) {
+        b->vals[i] = kl_pg_null(b->types[i]);
+        if (kl_pg_is_array(b->types[i])) {
+            b->vals[i] = kl_pg_untyped_text(b->types[i], kl_slice_str(kl_sql_placeholder_array));
+        }
+    }
+    return bind_steps(b, sql, false, err);
+}
+
+/* Copies an SQL string with NULL instead of each FILE('name'), which a request replaces before it is bound. */
+static enum kl_rc replace_files(struct binding *b, struct kl_slice sql, struct kl_slice *ret, struct kl_err *err) {
+    struct kl_file_call *calls;
+    size_t n, copied = 0;
+    KL_TRY(kl_sql_file_calls(sql, &b->arena, &calls, &n, err));
+    kl_auto_buf text = {0};
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_slice(&text, kl_slice(sql.ptr + copied, calls[i].at - copied));
+        kl_buf_puts(&text, " NULL ");
+        copied = calls[i].at + calls[i].len;
+    }
+    kl_buf_slice(&text, kl_slice_from(sql, copied));
+    *ret = kl_arena_dup(&b->arena, kl_buf_view(&text));
+    return text.failed || ret->ptr == NULL ? kl_fail_memory_limit(err) : KL_OK;
+}
+
+/* Binds the statements of an SQL string, which share its parameters. */
+static enum kl_rc bind_text(struct binding *b, struct kl_slice sql, struct kl_err *err) {
+    b->n_params = kl_sql_count_params(sql);
+    if (b->n_params > UINT16_MAX) {
+        return kl_fail(err, KL_E_INVALID_PARAMETER, "a statement can have at most %d parameters", UINT16_MAX);
+    }
+    b->types = KL_ARENA_ARRAY(&b->arena, struct kl_type, b->n_params + 1);
+    b->vals = KL_ARENA_ARRAY(&b->arena, struct kl_val, b->n_params + 1);
+    if (b->types == NULL || b->vals == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    for (size_t i = 0; i < b->n_params; i++) {
+        b->types[i] = KL_TYPE(NULL);
+    }
+
+    struct kl_stmt_text *statements;
+    size_t n;
+    KL_TRY(replace_files(b, sql, &sql, err));
+    KL_TRY(kl_sql_split(sql, &b->arena, &statements, &n, err));
+    for (b->number = 1; b->number <= n; b->number++) {
+        KL_TRY(bind_statement(b, statements[b->number - 1].text, err));
+    }
+    return KL_OK;
+}
+
+static bool is_allowed_operation(const struct kl__pg_catalog *c, struct kl_slice sql) {
+    const struct kl_operation_request request = {.ns = KL_S("default"), .sql = sql, .may_call = true};
+    return kl_sql_match_operation(c->cat, &request, NULL);
+}
+
+/* Appends the description of an SQL string. `ns` is the namespace of its allowed statement, or NULL if an ALLOW must
+ * admit it. Fails only if the caller's statement has run out of time or memory, which proves nothing about the SQL. */
+static enum kl_rc describe(
+    struct kl__pg_catalog *c, const char *ns, struct kl_slice sql, struct kl_buf *out, struct kl_err *err) {
+    __attribute__((cleanup(binding_deinit))) struct binding b = {.cat = c->cat, .session = kl_sql_any_user()};
+    kl_arena_init(&b.arena, c->engine->options.query_memory_bytes);
+    b.budget.charge = b.arena.charge = c->arena.charge;
+    if (c->until != NULL) {
+        KL_TRY(kl_deadline_check(c->until, err));
+        b.budget.until = *c->until;
+    }
+    if (ns != NULL) {
+        b.session.ns = kl_slice_str(ns);
+    }
+
+    struct kl_err problem = {0};
+    enum kl_rc rc = bind_text(&b, sql, &problem);
+    if (rc != KL_OK && (b.budget.rc != KL_OK || rc == KL_E_TOO_LARGE)) {
+        *err = problem;
+        return rc;
+    }
+    if (rc == KL_OK && ns == NULL && !is_allowed_operation(c, sql)) {
+        rc = kl_fail(&problem, KL_E_PERMISSION_DENIED, "request is not an allowed statement");
+    }
+    if (rc != KL_OK) {
+        kl_buf_puts(out, "{\"error\":");
+        kl_json_str(out, kl_slice_str(problem.msg));
+        kl_buf_putc(out, '}');
+        return KL_OK;
+    }
+
+    kl_buf_puts(out, "{\"parameters\":[");
+    for (size_t i = 0; i < b.n_params; i++) {
+        kl_buf_puts(out, i > 0 ? "," : "");
+        put_type(b.types[i], out);
+    }
+    kl_buf_puts(out, "],\"columns\":[");
+    kl_buf_slice(out, kl_buf_view(&b.columns));
+    kl_buf_puts(out, "],\"omitted\":[");
+    kl_buf_slice(out, kl_buf_view(&b.omitted));
+    kl_buf_puts(out, "]}");
+    return b.columns.failed || b.omitted.failed || out->failed ? kl_fail_memory_limit(err) : KL_OK;
+}
+
+/* ---- the rows ---- */
+
+/* Appends a row for each SQL string of an allowed statement. */
+static enum kl_rc add_statement(
+    struct kl__pg_rows *r, const struct kl_namespace *ns, const struct kl_allowed *entry, struct kl_err *err) {
+    uint8_t digest[SHA256_DIGEST_LENGTH];
+    SHA256((const uint8_t *)entry->key.ptr, entry->key.len, digest);
+
+    struct kl_reader texts;
+    kl_reader_init(&texts, entry->texts);
+    for (size_t part = 1; texts.ptr != texts.end; part++) {
+        const struct kl_slice sql = kl_read_lstr(&texts);
+        kl_hex_encode(&r->text, kl_slice(digest, ID_BYTES));
+        kl_buf_printf(&r->text, " %zu %s", part, ns->name);
+        ROW(r, COL(id, kl__pg_take_text(r)), COL(kind, "statement"), COL(namespace_id, ns->name),
+            COL(name, kl_val_text(entry->name)), COL(sql, kl_val_text(sql)), COL(repeats, entry->repeats));
+        enum kl_rc rc = describe(r->catalog, ns->name, sql, &r->text, err);
+        if (rc != KL_OK) {
+            kl_err_prefix(err, "allowed statement %s.%.*s", ns->name, KL_FMT(entry->name));
+            return rc;
+        }
+        SET(r, COL(description, kl__pg_take_text(r)));
+    }
+    return KL_OK;
+}
+
+/* The ALLOW whose examples are being added. */
+struct operation {
+    struct kl__pg_rows *rows;
+    const char *ns;
+    struct kl_val definition;
+};
+
+/* Appends the row of an example, unless the ALLOW does not admit that form. */
+static enum kl_rc add_example(void *ctx, struct kl_slice sql, struct kl_err *err) {
+    const struct operation *o = ctx;
+    struct kl__pg_rows *r = o->rows;
+    if (!is_allowed_operation(r->catalog, sql)) {
+        return KL_OK;
+    }
+    const struct kl_val text = kl__pg_copy(r, sql);
+    KL_TRY(describe(r->catalog, NULL, sql, &r->text, err));
+    ROW(r, COL(id, text), COL(kind, "operation"), COL(namespace_id, o->ns), COL(name, o->definition), COL(sql, text),
+        COL(repeats, false), COL(description, kl__pg_take_text(r)));
+    return KL_OK;
+}
+
+static enum kl_rc add_table(struct kl__pg_rows *r, const struct kl_table *t, struct kl_err *err) {
+    for (unsigned operation = KL_PRIVILEGE_SELECT; operation <= KL_PRIVILEGE_DELETE; operation <<= 1) {
+        if (kl_table_operations(t) & operation) {
+            kl_operation_text(t, operation, NULL, t->privileges.returning & operation, &r->text);
+            struct operation o = {r, t->ns, kl__pg_take_text(r)};
+            KL_TRY(kl_sql_each_example(t, operation, add_example, &o, err));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc add_namespace(struct kl__pg_rows *r, const struct kl_namespace *ns, struct kl_err *err) {
+    for (size_t i = 0; ns->allowed != NULL && i < ns->allowed->n; i++) {
+        KL_TRY(add_statement(r, ns, &ns->allowed->entries[i], err));
+    }
+    for (size_t i = 0; ns->functions != NULL && i < ns->functions->n; i++) {
+        const struct kl_function *f = &ns->functions->all[i];
+        if (f->is_allowed) {
+            kl_allowed_call_text(r->catalog->cat, ns->name, f, f->allowed_arguments, &r->text);
+            struct operation o = {r, ns->name, kl__pg_take_text(r)};
+            KL_TRY(kl_sql_each_call_example(ns->name, f, add_example, &o, err));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_fill_allowed_requests(struct kl__pg_rows *r, struct kl_err *err) {
+    const struct kl_cat *cat = r->catalog->cat;
+    if (!kl_role_is_admin(r->catalog->session->role)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "kalam_allowed_requests() requires the role dba or system");
+    }
+    for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
+        KL_TRY(add_namespace(r, kl_cat_namespace_at(cat, i), err));
+    }
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        KL_TRY(add_table(r, kl_cat_table_at(cat, i), err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_describe_operation(struct kl__pg_call *f) {
+    if (!kl_role_is_admin(f->catalog->session->role)) {
+        return kl_fail(f->err, KL_E_PERMISSION_DENIED, "kalam_describe_operation() requires the role dba or system");
+    }
+    return describe(f->catalog, NULL, kl_val_slice(&f->args[0]), &f->out, f->err);
+}
