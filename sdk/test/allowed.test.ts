@@ -233,7 +233,8 @@ test('a release only adds entries, and an older release restores none', async (t
   );
   p.write(
     'migrations/2_leak.sql',
-    `DROP ALLOWED STATEMENT IF EXISTS ${/app.auto_own\w+/.exec(p.read('migrations/allowed.sql'))}`,
+    `-- kalam: allow-breaking
+    DROP ALLOWED STATEMENT IF EXISTS ${/app.auto_own\w+/.exec(p.read('migrations/allowed.sql'))}`,
   );
   assert.match(await p.run('kalam migrate --check'), /^warning .*2_leak.sql drops the entry of this query/m);
   p.write('src/a.ts', "export const N = 'SELECT n FROM notes';");

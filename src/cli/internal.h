@@ -74,7 +74,9 @@ struct kl_project_options {
     size_t n_words;
     const char *template_name; /* NULL for the default */
     bool reset, test, check, dry_run, out_of_order;
-    bool listed, prune, ignore_dev;
+    bool listed, prune, will_prune, ignore_dev;
+    const char *breaking[16]; /* the files of --allow-breaking */
+    size_t n_breaking;
 };
 
 struct kl_cli_options {

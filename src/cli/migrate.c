@@ -7,9 +7,11 @@
  * key lets one runner commit it. In a no-transaction file, a runner claims a step by setting `running_since`, and keeps
  * the claim for the later steps, which may need its session. These updates are separate requests, which the session's
  * role and settings cannot affect. A claim never expires, because only a person can determine whether an interrupted
- * step took effect. */
-#include "cli/project.h"
-#include "client/migration.h"
+ * step took effect.
+ *
+ * Before a transaction commits, the server binds the listed requests in it, so that a file that breaks one is rolled
+ * back (migrate_requests.h). */
+#include "cli/migrate_requests.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -24,6 +26,8 @@
     "checksum TEXT NOT NULL, steps INT NOT NULL, running_since TIMESTAMP, applied_at TIMESTAMP, "                      \
     "applied_by TEXT DEFAULT CURRENT_USER()) WITH (ACCESS_LEVEL = 'DBA')"
 #define INSERT_ROW "INSERT INTO dba.migrations (version, name, checksum, steps, applied_at) VALUES "
+/* Setting the statement timeout exempts the transaction from its own, which is shorter. */
+#define BEGIN_STEP "BEGIN; SELECT set_config('statement_timeout', current_setting('statement_timeout'), true)"
 #define WHERE_STEP " WHERE version = %" PRId64 " AND steps = %zu"
 #define RESOLVE_HINT                                                                                                   \
     "If it is no longer running (see system.queries and system.jobs), check whether it took effect. Then run "         \
@@ -36,6 +40,7 @@
 struct runner {
     struct kl_cli *cli;
     struct kl_migrations list;
+    struct kl_listed_requests requests;
     size_t n_summarized; /* number of pending files that are reported on one line, or 0 */
     /* The results of read_ledger: */
     size_t n_recorded;  /* number of files that have a row; the others follow them, sorted by version */
@@ -199,6 +204,11 @@ static bool has_state(const struct kl_reply *reply, const char *sqlstate) {
     return reply->failed && reply->sqlstate != NULL && strcmp(reply->sqlstate, sqlstate) == 0;
 }
 
+/* Returns true if the error may mean that a transaction cannot contain the statement. */
+static bool needs_no_transaction(const struct kl_reply *reply) {
+    return has_state(reply, "42000") || has_state(reply, "25001");
+}
+
 /* Prints the rows, notices and warnings of a request's results. A row may hold a secret that is never shown again. */
 static void show_results(struct kl_cli *cli, const json_t *results) {
     for (size_t i = 0; i < json_array_size(results); i++) {
@@ -216,29 +226,40 @@ static void show_results(struct kl_cli *cli, const json_t *results) {
     }
 }
 
+/* Prints that a file is complete. A release script must not return to the previous release after a breaking one. */
 static void report_applied(const struct runner *r, const struct kl_migration *m) {
+    const struct kl_project_options *o = &r->cli->options.project;
     if (r->n_summarized == 0) {
         kl_project__log(r->cli, "migrate", "%s", m->name);
     } else if (m == &r->list.files[r->list.n - 1]) {
         kl_project__log(r->cli, "migrate", "%zu files, up to %s", r->n_summarized, m->name);
     }
+    if (o->command == KL_PROJECT_MIGRATE && !o->check && (m->allow_breaking || r->requests.n_broken > 0)) {
+        kl_project__log(r->cli, "breaking", "%s was applied, so earlier releases may no longer work", m->name);
+    }
 }
 
 /* ---- the session ---- */
-
-static bool open_session(struct runner *r) {
-    struct kl_err err = {0};
-    return kl_project__ok(
-        r->cli, kl_migration_session_open(r->cli->client, r->cli->namespace_id, &r->session, &err), &err);
-}
 
 static void close_session(struct runner *r) {
     kl_migration_session_free(r->session);
     r->session = NULL;
 }
 
-/* How statements have ended. Only the error of REJECTED, which is in r->reply, has not been reported yet. */
-enum outcome { DONE, REJECTED, NOT_SENT, DISCONNECTED };
+/* Starts an attempt at a file, and records the requests that it must not break. */
+static bool open_session(struct runner *r, const struct kl_migration *m) {
+    struct kl_err err = {0};
+    enum kl_rc rc = kl_migration_session_open(r->cli->client, r->cli->namespace_id, &r->session, &err);
+    if (!kl_project__ok(r->cli, rc, &err) || !kl_listed_requests_read(&r->requests, r->session, m)) {
+        close_session(r);
+        return false;
+    }
+    return true;
+}
+
+/* How statements have ended. Only the error of REJECTED, which is in r->reply, has not been reported yet. After
+ * BREAKS_REQUESTS, the caller must close the session, which rolls back its transaction. */
+enum outcome { DONE, REJECTED, NOT_SENT, DISCONNECTED, BREAKS_REQUESTS };
 
 /* Runs statements that are not from the file. */
 static enum outcome run_sql(struct runner *r, struct kl_slice sql) {
@@ -268,6 +289,22 @@ static enum outcome run_text(struct runner *r, const struct kl_migration *m, str
         r->failed_at = (size_t)(text.ptr - m->text.data) + offset;
     }
     return outcome;
+}
+
+/* Checks the listed requests against the session's current definitions. Keeps r->reply if the check passes. */
+static enum outcome check_requests(struct runner *r, bool in_transaction) {
+    struct kl_reply rejection = {0};
+    const enum kl_request_check result = kl_listed_requests_check(&r->requests, r->session, in_transaction, &rejection);
+    if (result == KL_REQUESTS_PASS) {
+        return DONE;
+    }
+    kl_reply_deinit(&r->reply);
+    r->reply = rejection;
+    r->failed_at = SIZE_MAX;
+    if (result == KL_REQUESTS_BROKEN) {
+        return BREAKS_REQUESTS;
+    }
+    return rejection.failed ? REJECTED : DISCONNECTED;
 }
 
 static void show_rejection(const struct runner *r, const struct kl_migration *m) {
@@ -309,6 +346,9 @@ static enum outcome run_transaction(struct runner *r, const struct kl_migration 
         json_array_extend(results, r->reply.results);
     }
     if (outcome == DONE) {
+        outcome = check_requests(r, true);
+    }
+    if (outcome == DONE) {
         outcome = run_sql(r, KL_S("COMMIT"));
         json_array_extend(results, r->reply.results);
     }
@@ -325,7 +365,7 @@ static void show_failure(const struct runner *r, const struct kl_migration *m, e
     } else {
         fprintf(stderr, "%s was rolled back.\n", m->name);
     }
-    if (has_state(&r->reply, "42000") || has_state(&r->reply, "25001")) {
+    if (needs_no_transaction(&r->reply)) {
         fputs("If a statement must run outside a transaction, start the file with \"-- kalam: no-transaction\".\n",
             stderr);
     } else if (has_state(&r->reply, "40001")) {
@@ -338,7 +378,7 @@ static bool apply_transaction(struct runner *r, const struct kl_migration *m) {
     const size_t position = r->applied;
     bool ok = true;
     for (int attempt = 1; ok && r->applied == position; attempt++) {
-        if (!open_session(r)) {
+        if (!open_session(r, m)) {
             return false;
         }
         json_t *results = json_array();
@@ -406,22 +446,113 @@ static bool is_outcome_unknown(const struct kl_reply *reply) {
     return false;
 }
 
-/* Runs the claimed step, and reports its results or its error. A block is repeated if it conflicts. */
-static enum outcome run_step(struct runner *r, const struct kl_migration *m) {
-    const struct kl_slice text = m->steps[r->steps].text;
-    enum outcome outcome = run_text(r, m, text);
-    for (int attempt = 1; outcome == REJECTED && kl_cli__begins_transaction(text) && should_retry(r, attempt);
-         attempt++) {
-        outcome = run_sql(r, KL_S("ROLLBACK"));
+/* Runs a block, and checks the listed requests before its last statement, which ends it. */
+static enum outcome run_block(struct runner *r, const struct kl_migration *m, struct kl_slice text, json_t *results) {
+    size_t last = 0;
+    for (size_t next; (next = kl_cli__statement_at(text, last, 2)) != SIZE_MAX;) {
+        last = next;
+    }
+    const struct kl_slice end = kl_slice_from(text, last), verb = kl_cli__next_token(end, &(size_t){0});
+
+    enum outcome outcome = run_text(r, m, kl_slice_head(text, last));
+    if (outcome != NOT_SENT) {
+        json_array_extend(results, r->reply.results);
+    }
+    if (outcome == DONE && !kl_slice_ieq_str(verb, "rollback") && !kl_slice_ieq_str(verb, "abort")) {
+        outcome = check_requests(r, true);
+    }
+    if (outcome == DONE) {
+        outcome = run_text(r, m, end);
+        json_array_extend(results, r->reply.results);
+    }
+    return outcome;
+}
+
+/* Returns true for the DDL that may break a request, unless a transaction would make writers wait while it scans a
+ * table, which is the usual reason for a no-transaction file. */
+static bool prefers_transaction(struct kl_slice statement) {
+    static const char *const verbs[] = {"alter", "drop", "revoke", "disallow"};
+    static const char *const scans[] = {"unique", "validate", "concurrently"};
+    size_t position = 0;
+    const struct kl_slice verb = kl_cli__next_token(statement, &position);
+    struct kl_slice word = kl_cli__next_token(statement, &position);
+    bool prefers =
+        kl_slice_ieq_str(verb, "create") && (kl_slice_ieq_str(word, "or") || kl_slice_ieq_str(word, "function"));
+    for (size_t i = 0; i < KL_LEN(verbs); i++) {
+        prefers |= kl_slice_ieq_str(verb, verbs[i]);
+    }
+    for (; prefers && word.len > 0; word = kl_cli__next_token(statement, &position)) {
+        for (size_t i = 0; i < KL_LEN(scans); i++) {
+            prefers &= !kl_slice_ieq_str(word, scans[i]);
+        }
+    }
+    return prefers;
+}
+
+/* Runs a statement, if possible in a transaction that is checked before it commits. Sets *ret_checked in that case. */
+static enum outcome run_statement(
+    struct runner *r, const struct kl_migration *m, struct kl_slice text, json_t *results, bool *ret_checked) {
+    enum outcome outcome = DONE;
+    if (!m->allow_breaking && json_object_size(r->requests.working) > 0 && prefers_transaction(text)) {
+        outcome = run_sql(r, KL_S(BEGIN_STEP));
         outcome = outcome == DONE ? run_text(r, m, text) : outcome;
+        if (outcome == DONE) {
+            json_array_extend(results, r->reply.results);
+            outcome = check_requests(r, true);
+            outcome = outcome == DONE ? run_sql(r, KL_S("COMMIT")) : outcome;
+        }
+        /* Only the server knows what a transaction supports. An unrelated error of these classes will occur again. */
+        if (outcome != REJECTED || !(needs_no_transaction(&r->reply) || has_state(&r->reply, "0A000"))) {
+            *ret_checked = true;
+            return outcome;
+        }
+        json_array_clear(results);
+        outcome = run_sql(r, KL_S("ROLLBACK"));
+    }
+    if (outcome == DONE) {
+        outcome = run_text(r, m, text);
+        json_array_extend(results, outcome != NOT_SENT ? r->reply.results : NULL);
+    }
+    return outcome;
+}
+
+/* Runs the claimed step, and reports its results or its error. Its transaction is repeated if it conflicts. Sets
+ * *ret_checked if the step had a transaction, in which the listed requests were checked. */
+static enum outcome run_step(struct runner *r, const struct kl_migration *m, bool *ret_checked) {
+    const struct kl_slice text = m->steps[r->steps].text;
+    const bool is_block = kl_cli__begins_transaction(text);
+    json_auto_t *results = json_array();
+    enum outcome outcome = DONE;
+    for (int attempt = 1; outcome == DONE; attempt++) {
+        json_array_clear(results);
+        *ret_checked = is_block;
+        outcome = is_block ? run_block(r, m, text, results) : run_statement(r, m, text, results, ret_checked);
+        if (outcome != REJECTED || !*ret_checked || !should_retry(r, attempt)) {
+            break;
+        }
+        outcome = run_sql(r, KL_S("ROLLBACK"));
     }
     if (outcome == REJECTED) {
         show_rejection(r, m);
     }
-    if (outcome != NOT_SENT) {
-        show_results(r->cli, r->reply.results);
+    if (outcome == BREAKS_REQUESTS) {
+        fprintf(stderr, "Statement %zu of %s was rolled back.\n", r->steps + 1, m->name);
+    } else {
+        show_results(r->cli, results);
     }
     return outcome;
+}
+
+/* Checks the listed requests after a step that has taken effect. Returns false after reporting an error. */
+static bool check_after_step(struct runner *r, const struct kl_migration *m) {
+    const enum outcome outcome = check_requests(r, false);
+    if (outcome == REJECTED) {
+        show_rejection(r, m);
+    }
+    if (outcome != DONE) {
+        fprintf(stderr, "Statement %zu of %s ran without a transaction, and stays applied.\n", r->steps + 1, m->name);
+    }
+    return outcome == DONE;
 }
 
 /* Claims the next step of a no-transaction file, and runs the rest of the file in the open session. Also succeeds if
@@ -438,13 +569,15 @@ static bool claim_and_run(struct runner *r, const struct kl_migration *m) {
         m->version, r->steps, m->name + strspn(m->name, "0"));
 
     for (; claimed > 0 && r->steps < m->n_steps; r->steps++) {
-        const enum outcome outcome = run_step(r, m);
+        bool is_checked = false;
+        const enum outcome outcome = run_step(r, m, &is_checked);
         if (outcome == DISCONNECTED || (outcome == REJECTED && is_outcome_unknown(&r->reply))) {
             const char *message = "the outcome of this statement is unknown";
             return kl_migrate__fail_at(r->cli, m, m->steps[r->steps].offset, message, RESOLVE_HINT);
         }
-        claimed = finish_step(r, m, outcome == DONE, outcome == DONE && r->steps + 1 < m->n_steps);
-        if (outcome != DONE) {
+        const bool passes = outcome == DONE && (is_checked || check_after_step(r, m));
+        claimed = finish_step(r, m, outcome == DONE, passes && r->steps + 1 < m->n_steps);
+        if (!passes) {
             return false;
         }
     }
@@ -460,7 +593,7 @@ static bool apply_steps(struct runner *r, const struct kl_migration *m) {
         if (step >= m->n_steps) { /* the statement that failed was removed from the file */
             ok = finish_step(r, m, false, false) >= 0;
         } else if (!r->claimed) {
-            ok = kl_migrate__check_resumable(r->cli, &r->list, position, step) && open_session(r) &&
+            ok = kl_migrate__check_resumable(r->cli, &r->list, position, step) && open_session(r, m) &&
                  restore_settings(r, m) && claim_and_run(r, m);
             close_session(r);
         } else if (waited_ms >= limit_ms) {
@@ -493,7 +626,7 @@ static bool apply_file(struct runner *r) {
     if (ok && checks) {
         json_t *after = kl_migrate__schema(r->cli);
         ok = after != NULL;
-        if (ok && kl_migrate__compare(r->cli, before, after) > 0) {
+        if (ok && kl_migrate__compare(r->cli, before, after) + r->requests.n_broken > 0) {
             const char *hint = "If no client is affected, start the file with \"-- kalam: allow-breaking\".";
             ok = kl_project__fail(r->cli, hint, "%s can break older clients", m->name);
         }
@@ -516,7 +649,8 @@ bool kl_migrate__apply(struct kl_cli *cli, struct kl_migrations *ret_files) {
     const struct kl_project_options *o = &cli->options.project;
     /* `kalam dev` and --check apply the list of the current source code instead. */
     const bool applies_list = o->command == KL_PROJECT_MIGRATE ? !o->check : o->listed;
-    bool ok = (!applies_list || kl_migrate__validate_allow_file(cli)) && start_runner(&r) && check_order(&r);
+    bool ok = (!applies_list || kl_migrate__validate_allow_file(cli)) && start_runner(&r) && check_order(&r) &&
+              kl_listed_requests_init(&r.requests, cli, &r.list);
     if (ok && r.applied >= r.list.n) {
         kl_project__log(
             cli, "migrate", r.applied == r.list.n ? "up to date" : "the database is newer than these files");
@@ -529,6 +663,7 @@ bool kl_migrate__apply(struct kl_cli *cli, struct kl_migrations *ret_files) {
     }
     ok = ok && (!applies_list || kl_migrate__allow_file(cli, r.list.n));
     kl_reply_deinit(&r.reply);
+    kl_listed_requests_deinit(&r.requests);
     if (ret_files != NULL) {
         *ret_files = r.list;
     } else {

@@ -156,16 +156,20 @@ static bool read_file(struct kl_cli *cli, struct kl_buf *text) {
     const char *hint = "Write it with \"kalam allow\".";
     struct kl_err err = {0};
     if (!kl_path_exists(KL_ALLOW_FILE)) {
-        return !cli->options.project.prune ||
+        return !(cli->options.project.prune || cli->options.project.will_prune) ||
                kl_project__fail(cli, hint, "cannot prune without the file " KL_ALLOW_FILE);
     }
     return kl_project__ok(cli, kl_file_read(KL_ALLOW_FILE, KL_ALLOW_FILE_MAX_BYTES, text, &err), &err) &&
            (text->len > 0 || kl_project__fail(cli, hint, "file " KL_ALLOW_FILE " is empty"));
 }
 
-bool kl_migrate__validate_allow_file(struct kl_cli *cli) {
+json_t *kl_migrate__allow_file_entries(struct kl_cli *cli) {
     kl_auto_buf text = {0};
-    json_auto_t *entries = read_file(cli, &text) ? parse_entries(cli, kl_buf_view(&text)) : NULL;
+    return read_file(cli, &text) ? parse_entries(cli, kl_buf_view(&text)) : NULL;
+}
+
+bool kl_migrate__validate_allow_file(struct kl_cli *cli) {
+    json_auto_t *entries = kl_migrate__allow_file_entries(cli);
     return entries != NULL;
 }
 

@@ -17,15 +17,26 @@
 
 /* ---- breaking changes ---- */
 
-/* Adds an object, and frees its name. Overloads are numbered, so that the loss of one is noticed. */
-static void add_object(json_t *schema, char *name, json_t *columns) {
+/* Adds an object, and frees its name. Overloads are numbered, so that the loss of one is noticed. `table` is the row of
+ * SHOW TABLES, or NULL.
+ *
+ * The time of its creation identifies a table, and an ordinal position identifies its column. Other objects have no
+ * rows to lose, and some changes require dropping them, so their names identify them. */
+static void add_object(json_t *schema, char *name, const json_t *table) {
     kl_autofree char *key = kl_xstrdup(name);
     for (size_t number = 2; json_object_get(schema, key) != NULL; number++) {
         free(key);
         key = kl_xprintf("one of %zu overloads of %s", number, name);
     }
-    json_object_set_new(schema, key, columns);
     free(name);
+
+    json_auto_t *list = json_loads(kl_project__text(table, "columns"), 0, NULL);
+    json_t *columns = json_object(), *column;
+    size_t i;
+    json_array_foreach(list, i, column) { json_object_set(columns, kl_project__text(column, "column_name"), column); }
+    const bool has_rows = table != NULL && strcasecmp(kl_project__text(table, "table_type"), "view") != 0;
+    json_t *created_at = has_rows ? json_object_get(table, "created_at") : NULL;
+    json_object_set_new(schema, key, json_pack("{s:o, s:O*}", "columns", columns, "created_at", created_at));
 }
 
 json_t *kl_migrate__schema(struct kl_cli *cli) {
@@ -33,24 +44,17 @@ json_t *kl_migrate__schema(struct kl_cli *cli) {
     json_t *functions =
         tables != NULL ? kl_project__rows(cli, "SELECT * FROM system.routines WHERE result_type <> 'trigger'") : NULL;
     json_t *allowed = functions != NULL ? kl_project__rows(cli, ALLOWED) : NULL;
-    json_t *schema = allowed != NULL ? json_object() : NULL, *row, *column;
-    size_t i, k;
+    json_t *schema = allowed != NULL ? json_object() : NULL, *row;
+    size_t i;
     json_array_foreach(tables, i, row) {
-        json_t *list = json_loads(kl_project__text(row, "columns"), 0, NULL), *columns = json_object();
-        json_array_foreach(list, k, column) {
-            json_object_set(columns, kl_project__text(column, "column_name"), column);
-        }
-        json_decref(list);
         char *name = kl_xprintf("%s.%s", kl_project__text(row, "namespace_id"), kl_project__text(row, "table_name"));
-        add_object(schema, name, columns);
+        add_object(schema, name, row);
     }
     json_array_foreach(functions, i, row) {
         char *name = kl_xprintf("%s.%s()", kl_project__text(row, "namespace_id"), kl_project__text(row, "name"));
-        add_object(schema, name, json_object());
+        add_object(schema, name, NULL);
     }
-    json_array_foreach(allowed, i, row) {
-        add_object(schema, kl_xstrdup(kl_project__text(row, "definition")), json_object());
-    }
+    json_array_foreach(allowed, i, row) { add_object(schema, kl_xstrdup(kl_project__text(row, "definition")), NULL); }
     json_decref(allowed);
     json_decref(tables);
     json_decref(functions);
@@ -64,9 +68,13 @@ static bool is_required(const json_t *column) {
 }
 
 /* Describes how a column's change breaks clients, or returns NULL if it does not. One definition may be NULL. */
-static const char *column_change(const json_t *old, const json_t *now) {
+static const char *column_change(const json_t *old, const json_t *now, bool has_rows) {
     if (now == NULL) {
         return "was dropped or renamed";
+    }
+    if (has_rows && old != NULL &&
+        !json_equal(json_object_get(old, "ordinal_position"), json_object_get(now, "ordinal_position"))) {
+        return "was replaced by another column";
     }
     if (old != NULL && !json_equal(json_object_get(old, "data_type"), json_object_get(now, "data_type"))) {
         return "has another type";
@@ -80,18 +88,25 @@ static const char *column_change(const json_t *old, const json_t *now) {
 size_t kl_migrate__compare(struct kl_cli *cli, json_t *before, json_t *after) {
     size_t count = 0;
     const char *name, *column;
-    json_t *old, *definition;
-    json_object_foreach(before, name, old) {
-        json_t *now = json_object_get(after, name);
-        if (now == NULL) {
+    json_t *object, *definition;
+    json_object_foreach(before, name, object) {
+        const json_t *successor = json_object_get(after, name), *created_at = json_object_get(object, "created_at");
+        if (successor == NULL) {
             kl_project__log(cli, "breaking", "%s was dropped or renamed", name);
             count++;
             continue;
         }
+        if (created_at != NULL && !json_equal(created_at, json_object_get(successor, "created_at"))) {
+            kl_project__log(cli, "breaking", "%s was replaced by another object", name);
+            count++;
+            continue;
+        }
+        json_t *old = json_object_get(object, "columns"), *now = json_object_get(successor, "columns");
         json_t *both = json_copy(old);
         json_object_update(both, now);
         json_object_foreach(both, column, definition) {
-            const char *change = column_change(json_object_get(old, column), json_object_get(now, column));
+            const char *change =
+                column_change(json_object_get(old, column), json_object_get(now, column), created_at != NULL);
             if (change != NULL) {
                 kl_project__log(cli, "breaking", "column %s.%s %s", name, column, change);
                 count++;

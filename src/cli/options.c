@@ -86,6 +86,9 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "                         only the development database has\n"
                              "      --ignore-dev       with --check, do not compare the development database\n"
                              "      --prune            drop the generated entries that allowed.sql lacks\n"
+                             "      --will-prune       keep those entries, but let the files break them\n"
+                             "      --allow-breaking FILE\n"
+                             "                         apply this file even if it breaks listed requests\n"
                              "      --out-of-order     also apply files that sort before an applied one;\n"
                              "                         kalam dev accepts this option too\n"
                              "      new NAME           create a file, named by the UTC time\n"
@@ -207,6 +210,8 @@ enum {
     OPT_OUT_OF_ORDER,
     OPT_LISTED,
     OPT_PRUNE,
+    OPT_WILL_PRUNE,
+    OPT_ALLOW_BREAKING,
     OPT_IGNORE_DEV,
     OPT_QUERY_NAMESPACE,
     OPT_DRY_RUN
@@ -263,6 +268,8 @@ static const struct option long_options[] = {
     {"out-of-order", no_argument, NULL, OPT_OUT_OF_ORDER},
     {"listed", no_argument, NULL, OPT_LISTED},
     {"prune", no_argument, NULL, OPT_PRUNE},
+    {"will-prune", no_argument, NULL, OPT_WILL_PRUNE},
+    {"allow-breaking", required_argument, NULL, OPT_ALLOW_BREAKING},
     {"ignore-dev", no_argument, NULL, OPT_IGNORE_DEV},
     {"query-namespace", required_argument, NULL, OPT_QUERY_NAMESPACE},
     {"dry-run", no_argument, NULL, OPT_DRY_RUN},
@@ -599,6 +606,16 @@ static enum kl_rc apply_option(struct kl_cli_options *o, int which, struct kl_er
     case OPT_PRUNE:
         o->project.prune = true;
         return KL_OK;
+    case OPT_WILL_PRUNE:
+        o->project.will_prune = true;
+        return KL_OK;
+    case OPT_ALLOW_BREAKING:
+        if (o->project.n_breaking == KL_LEN(o->project.breaking)) {
+            return kl_fail(
+                err, KL_E_INVALID_INPUT, "too many --allow-breaking options (maximum %zu)", o->project.n_breaking);
+        }
+        o->project.breaking[o->project.n_breaking++] = optarg;
+        return KL_OK;
     case OPT_IGNORE_DEV:
         o->project.ignore_dev = true;
         return KL_OK;
@@ -751,6 +768,10 @@ static enum kl_rc check_project(const struct kl_cli_options *o, struct kl_err *e
         text = "--dry-run is an option of kalam migrate, and cannot be combined with --check";
     } else if (p->prune && (p->command != KL_PROJECT_MIGRATE || p->check || p->dry_run || p->n_words > 0)) {
         text = "--prune is an option of kalam migrate when it applies the files";
+    } else if (p->will_prune && (p->command != KL_PROJECT_MIGRATE || p->check || p->dry_run)) {
+        text = "--will-prune is an option of kalam migrate when it applies the files";
+    } else if (p->n_breaking > 0 && p->command != KL_PROJECT_MIGRATE) {
+        text = "--allow-breaking is an option of kalam migrate";
     } else if (is_local && (o->url || o->host || o->user || o->token || o->provider || (o->port && !accepts_port))) {
         text = "init, dev, allow and migrate --check do not connect to an existing server";
     } else if (p->command == KL_PROJECT_MIGRATE && p->n_words > 0 && !is_migrate_subcommand(p)) {

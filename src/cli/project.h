@@ -132,7 +132,7 @@ bool kl_migrate__check_blocks(struct kl_cli *cli, const struct kl_migration *m);
 bool kl_migrate__check_resumable(struct kl_cli *cli, const struct kl_migrations *list, size_t file, size_t first);
 
 /* ---- migrate_check.c ---- */
-/* Returns an object that maps each table, function or allowed statement to its column definitions by name. The
+/* Returns an object that maps each table, function or allowed statement to its identity and columns. The
  * caller owns it. Returns NULL after reporting an error. */
 json_t *kl_migrate__schema(struct kl_cli *cli);
 /* Prints the differences between two schemas that can break existing clients, and returns their number. */
@@ -182,6 +182,9 @@ struct kl_allow_options {
 bool kl_migrate__allow(struct kl_cli *cli, struct kl_slice text, const struct kl_allow_options *options);
 /* Validates KL_ALLOW_FILE without a server, so that its errors are reported before any migration is applied. */
 bool kl_migrate__validate_allow_file(struct kl_cli *cli);
+/* Returns an object that maps the hash of each entry in KL_ALLOW_FILE to its statement, which the caller owns, or NULL
+ * after reporting an error. */
+json_t *kl_migrate__allow_file_entries(struct kl_cli *cli);
 /* Applies KL_ALLOW_FILE for a project with this number of migrations, or warns if the server needs a missing one. */
 bool kl_migrate__allow_file(struct kl_cli *cli, size_t n_migrations);
 

@@ -1,0 +1,213 @@
+// Tests that `kalam migrate` rejects a file that breaks a listed request.
+import assert from 'node:assert/strict';
+import type { TestContext } from 'node:test';
+import { findLeader, startCluster } from '../lib/cluster.js';
+import { startGroups, stopGroups } from '../lib/groups.js';
+import { createProject } from '../lib/project.js';
+import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
+
+const STEPWISE = '-- kalam: no-transaction\n';
+const NEXT = 'migrations/2_next.sql';
+const JOINED = 'SELECT m.id, body, title FROM app.messages m JOIN app.rooms r ON r.id = m.room';
+const AMBIGUOUS = 'ALTER TABLE app.messages ADD title TEXT;';
+const GENERATED = 'ALLOW STATEMENT IF NOT EXISTS "default".auto_';
+const create = (args: string, result = 'INT') =>
+  `CREATE FUNCTION app.add(${args}) RETURNS ${result} LANGUAGE sql AS 'SELECT 1';
+   GRANT EXECUTE ON FUNCTION app.add TO authenticated;`;
+const START = `CREATE NAMESPACE app;
+CREATE USER TABLE app.rooms (id INT PRIMARY KEY, title TEXT);
+CREATE USER TABLE app.messages (id INT PRIMARY KEY, room INT, body TEXT, serial INT);
+CREATE USER TABLE app.tags (id INT PRIMARY KEY, name TEXT, weight INT, note TEXT DEFAULT '');
+CREATE USER TABLE app.log (id INT PRIMARY KEY, photo FILE, rank INT);
+${create('a INT, b INT DEFAULT 0')}
+ALLOW CALL app.add(a, b);
+ALLOW INSERT (id, name, note), UPDATE (weight) ON app.tags;
+ALLOW STATEMENT app.ranked WITH (REPEAT) AS 'SELECT id FROM log WHERE rank IN ($1)';
+ALLOW STATEMENT app.upload WITH (TRANSACTION) AS 'SELECT 1',
+  $$WITH added AS (INSERT INTO log (id, photo) VALUES ($1, FILE('photo')) RETURNING id) SELECT id FROM added$$;
+ALLOW STATEMENT app.everything AS 'SELECT * FROM rooms, log';
+ALLOW STATEMENT app.twice AS 'SELECT 1 FROM messages WHERE id = $1 OR serial = $1';
+ALLOW STATEMENT app.invalid AS 'SELECT missing FROM rooms';`;
+
+async function setup(t: TestContext, existing?: Server) {
+  const server = existing ?? (await Server.start({ config: { 'security.user_statements': 'listed' } }));
+  t.after(() => existing ?? server.stop());
+  const root = server.root();
+  const files = {
+    'migrations/1_start.sql': START,
+    'migrations/allowed.sql': `${GENERATED}list_0123456789ab AS '${JOINED}';`,
+  };
+  const p = createProject(t, files, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
+  await p.run('kalam migrate');
+  const definitions = () => root.rows('SELECT definition FROM kalam_definitions() ORDER BY step');
+
+  /** Asserts that a file fails for this reason and changes nothing. */
+  async function rejects(sql: string, reason: RegExp, options = '') {
+    const before = await definitions();
+    p.write(NEXT, sql);
+    const output = await p.run(`kalam migrate ${options}`, 1);
+    assert.match(output.match(/^breaking .*/gm)?.join('\n') ?? output, reason);
+    assert.match(output, /was rolled back/);
+    assert.deepEqual(await definitions(), before);
+    assert.equal(Number(await root.value('SELECT count(*) FROM dba.migrations')), 1);
+    return output;
+  }
+  return { ...p, server, root, rejects };
+}
+
+test('a file that breaks a listed request is rolled back', async (t) => {
+  const p = await setup(t);
+  const ann = await p.server.createUser('ann');
+  assert.match(await p.rejects(AMBIGUOUS, /default.auto_list_0123456789ab: .*ambiguous/), /last use: none since/);
+  await ann.ok(JOINED);
+  const output = await p.rejects(`${AMBIGUOUS} SET ROLE ann;`, /ambiguous/);
+  assert.match(output, /last use: 20\d\d-/);
+  assert.match(output, /--prune[^]*allow-breaking/);
+
+  const replace = `DROP FUNCTION app.add;`;
+  const cases: [string, RegExp][] = [
+    ['REVOKE SELECT ON app.messages FROM authenticated', /auto_list.*: .*SELECT privilege/],
+    ['ALTER TABLE app.messages ALTER body TYPE INT USING 1', /column "body" has changed from TEXT to INT/],
+    ['ALTER TABLE app.log ADD title TEXT', /app.everything: the result has another column named "title"/],
+    ['ALTER TABLE app.log DROP rank', /app.everything: the result has lost the column "rank"/],
+    ['ALTER TABLE app.log ALTER rank TYPE TEXT', /app.ranked: parameter \$1 has changed from INT\w* to TEXT/],
+    ['ALTER TABLE app.messages ALTER serial TYPE UUID USING NULL', /app.twice/],
+    ['ALTER TABLE app.log ADD size INT NOT NULL', /app.upload: it inserts no value for app.log.size/],
+    ['DROP ALLOWED STATEMENT app.upload', /app.upload: the entry was dropped/],
+    [
+      "DROP ALLOWED STATEMENT app.ranked; ALLOW STATEMENT app.ranked AS 'SELECT id FROM log WHERE rank IN ($1)'",
+      /app.ranked: the entry/,
+    ],
+    ['ALTER TABLE app.tags RENAME TO labels', /ALLOW INSERT \(id, name, note\) ON app.tags: .*app.tags/],
+    ['ALTER TABLE app.tags RENAME weight TO mass', /ALLOW UPDATE \(weight\) ON app.tags: .*weight/],
+    ['ALTER TABLE app.tags RENAME id TO code', /ALLOW UPDATE \(weight\) ON app.tags: .*"id"/],
+    ['ALTER TABLE app.tags ALTER name SET NOT NULL', /ALLOW INSERT.*: it inserts no value for app.tags.name/],
+    ['DISALLOW INSERT (note) ON app.tags', /ALLOW INSERT.*: request is not an allowed statement/],
+    [`${replace} ${create('a INT, c INT, b INT DEFAULT 0')} ALLOW CALL app.add(a, b, c)`, /ALLOW CALL app.add/],
+    [`${replace} ${create('a INT, b INT')} ALLOW CALL app.add(a, b)`, /ALLOW CALL app.add/],
+    [`${replace} ${create('a INT, b INT DEFAULT 0', 'BIGINT')} ALLOW CALL app.add(a, b)`, /to BIGINT/],
+  ];
+  for (const [sql, reason] of cases) {
+    await p.rejects(sql, reason);
+  }
+
+  p.write(
+    NEXT,
+    `${replace} ${create('a INT, b INT DEFAULT 0, c INT DEFAULT 0')} ALLOW CALL app.add(a, b, c);
+     ALTER TABLE app.log ADD size INT NOT NULL DEFAULT 0; ALTER TABLE app.tags ADD color TEXT;
+     ALLOW INSERT (color), UPDATE (color) ON app.tags RETURNING;
+     DROP ALLOWED STATEMENT app.invalid; DROP ALLOWED STATEMENT app.everything;
+     ALLOW STATEMENT app.renamed AS 'SELECT  *  FROM rooms, log';
+     ${AMBIGUOUS} ALTER TABLE app.messages RENAME title TO subject;`,
+  );
+  assert.doesNotMatch(await p.run('kalam migrate'), /breaking|warning/);
+  await ann.ok(JOINED);
+});
+
+test('allow-breaking and pruning turn errors into warnings', async (t) => {
+  const p = await setup(t);
+  const isBreaking = (name: string) => new RegExp(`^warning [^]*^breaking ${name} was applied`, 'm');
+  await p.rejects(AMBIGUOUS, /auto_list/, '--will-prune');
+  p.write('migrations/allowed.sql', `${GENERATED}one_ba9876543210 AS 'SELECT body FROM app.messages';`);
+  await p.rejects(AMBIGUOUS, /auto_list/, '--allow-breaking 1_start.sql');
+  await p.rejects('ALTER TABLE app.log DROP rank', /app.ranked/, '--prune');
+  assert.match(await p.run('kalam migrate --allow-breaking 9_other.sql', 1), /"9_other.sql" does not exist/);
+
+  const count = async () =>
+    Number(await p.root.value("SELECT count(*) FROM system.allowed_statements WHERE name ~ 'list'"));
+  p.write(NEXT, AMBIGUOUS);
+  assert.match(await p.run('kalam migrate --will-prune'), isBreaking('2_next.sql'));
+  assert.equal(await count(), 1);
+  await p.run('kalam migrate --prune');
+  assert.equal(await count(), 0);
+
+  p.write('migrations/3_option.sql', 'ALTER TABLE app.log DROP rank');
+  assert.match(await p.run('kalam migrate --allow-breaking migrations/3_option.sql'), isBreaking('3_option.sql'));
+  p.write('migrations/4_directive.sql', '-- kalam: allow-breaking\nDROP TABLE app.tags');
+  assert.match(await p.run('kalam migrate'), isBreaking('4_directive.sql'));
+});
+
+async function checkSteps(t: TestContext, server?: Server) {
+  const p = await setup(t, server);
+  await p.rejects(AMBIGUOUS, /ambiguous/);
+  await p.rejects(STEPWISE + AMBIGUOUS, /ambiguous/);
+  await p.rejects(`${STEPWISE}BEGIN; CREATE TABLE app.more (id INT PRIMARY KEY); ${AMBIGUOUS} COMMIT;`, /ambiguous/);
+
+  const safe = `${STEPWISE}ALTER TABLE app.tags ADD a INT; CREATE USER 'bob'; ALTER USER 'bob' SET ROLE service;
+    BEGIN; ${AMBIGUOUS} ROLLBACK; BEGIN; DROP FUNCTION app.add; ${create('a INT, b INT DEFAULT 1')}
+    ALLOW CALL app.add(a, b); COMMIT;`;
+  const steps = () => p.root.value('SELECT steps FROM dba.migrations WHERE version = 2 AND running_since IS NULL');
+  p.write(NEXT, `${safe} ${AMBIGUOUS} ALTER TABLE app.tags ADD b INT;`);
+  assert.match(await p.run('kalam migrate', 1), /Statement 6 of 2_next.sql was rolled back/);
+  assert.equal(await steps(), 5);
+
+  p.write(NEXT, `${safe} DO $$ BEGIN ${AMBIGUOUS} END $$; ALTER TABLE app.tags ADD b INT;`);
+  assert.match(await p.run('kalam migrate', 1), /ambiguous[^]*Statement 6 .* stays applied/);
+  assert.equal(await steps(), 6);
+  return p;
+}
+
+test('a file without a transaction stops at the first break', async (t) => {
+  await checkSteps(t);
+});
+
+test('requests are checked through a follower', { tier: 'slow' }, async (t) => {
+  const nodes = await startCluster();
+  t.after(() => Promise.all(nodes.map((node) => node.stop())));
+  const leader = await findLeader(nodes);
+  await checkSteps(
+    t,
+    nodes.find((node) => node !== leader),
+  );
+});
+
+test('requests are checked through another group', { tier: 'slow' }, async (t) => {
+  const cluster = await startGroups([1, 1]);
+  t.after(() => stopGroups(cluster));
+  const p = await checkSteps(t, cluster.groups[1][0]);
+
+  await p.root.ok("CREATE USER 'ann'");
+  const shard = await p.root.value("SELECT shard_id FROM system.users WHERE user_id = 'ann'");
+  await p.root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+  const insert = "EXECUTE AS USER 'ann' (INSERT INTO app.rooms (id) VALUES (1))";
+  p.write('migrations/3_rows.sql', `${STEPWISE}BEGIN; ${insert}; COMMIT;`);
+  await p.run('kalam migrate');
+  assert.equal(await p.root.value("EXECUTE AS USER 'ann' (SELECT id FROM app.rooms)"), 1);
+});
+
+test('only administrators can bind the list, which runs nothing', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.all(`CREATE NAMESPACE app; CREATE USER TABLE app.t (id SERIAL PRIMARY KEY, n INT NOT NULL);
+    ALLOW STATEMENT app.put AS 'INSERT INTO t DEFAULT VALUES RETURNING id'; ALLOW STATEMENT app.bad AS 'CREATE NAMESPACE b'`);
+  const descriptions = await root.rows('SELECT description FROM kalam_allowed_requests() ORDER BY name');
+  const [bad, put] = descriptions.map(([text]) => JSON.parse(text as string));
+  assert.deepEqual(Object.keys(bad), ['error']);
+  assert.deepEqual(put, { parameters: [], columns: [[1, 'id', 'INT']], omitted: ['app.t.n'] });
+
+  for (const role of ['user', 'service']) {
+    const client = await server.createUser(`a_${role}`, role);
+    await client.fail('SELECT * FROM kalam_allowed_requests()', 'PERMISSION_DENIED');
+    await client.fail("SELECT kalam_describe_operation('SELECT 1')", 'PERMISSION_DENIED');
+  }
+  await root.fail("EXECUTE AS USER 'a_user' (SELECT * FROM kalam_allowed_requests())", 'PERMISSION_DENIED');
+});
+
+test('--check binds the entries of the files, and notices replaced tables and columns', async (t) => {
+  const p = createProject(t, {
+    'migrations/1_start.sql': `${START} CREATE VIEW app.v AS SELECT 1 AS one;
+      CREATE TABLE app.other (id INT PRIMARY KEY); CREATE TABLE app.kept (id INT PRIMARY KEY, a INT, b INT);`,
+    'migrations/2_safe.sql': `DROP VIEW app.v; CREATE VIEW app.v AS SELECT 2 AS zero, 1 AS one; TRUNCATE app.other;
+      ALTER TABLE app.kept ALTER a TYPE INT USING a + 1;`,
+    'migrations/3_unsafe.sql': `DROP TABLE app.other; CREATE TABLE app.other (id INT PRIMARY KEY);
+      ALTER TABLE app.kept DROP b; ALTER TABLE app.kept ADD b INT; ALTER TABLE app.log ADD title TEXT;`,
+  });
+  assert.deepEqual((await p.run('kalam migrate --check', 1)).match(/(?<=^breaking ).*/gm)?.sort(), [
+    'app.everything: the result has another column named "title"',
+    'app.other was replaced by another object',
+    'column app.kept.b was replaced by another column',
+  ]);
+  await p.run('kalam migrate --check --allow-breaking 3_unsafe.sql');
+});
