@@ -1,6 +1,6 @@
 #!/bin/sh
 # Activates the release that contains this file. Run it as root on the server. If the installation, the configuration
-# check or a migration fails, the previous backend and page keep running. It accepts --out-of-order and --prune.
+# check or a migration fails, the previous backend and page keep running. release.sh passes on its options.
 set -eu
 umask 022
 cd -P "$(dirname "$0")/.."
@@ -32,16 +32,16 @@ cp $config $config.deployed
 variables=/etc/assistant-migrations.env
 touch $variables
 chmod 600 $variables
-out_of_order='' prune=''
+options='' prune=''
 for option; do
     case $option in
-    --out-of-order) out_of_order=$option ;;
-    --prune) prune=$option ;;
+    --out-of-order | --allow-breaking=*) options="$options $option" ;;
+    --prune) prune=$option options="$options --will-prune" ;;
     *) echo "Unknown option $option" >&2 && exit 2 ;;
     esac
 done
-# shellcheck source=/dev/null
-(set -a && . $variables && kalam migrate ${out_of_order:+"$out_of_order"})
+# shellcheck source=/dev/null disable=SC2086 # the options are meant to be split
+(set -a && . $variables && kalam migrate $options)
 kalam --file deploy/backups.sql
 
 ln -sfn "$PWD" /opt/assistant/current

@@ -1,13 +1,13 @@
 #!/bin/sh
-# sh deploy/release.sh [--out-of-order] [--prune] [--ignore-dev] [root@SERVER]: builds release.tar.gz. With a server,
-# also uploads and activates the release. See `kalam migrate` for the options.
+# sh deploy/release.sh [--out-of-order] [--prune] [--allow-breaking=FILE] [--ignore-dev] [root@SERVER]: builds
+# release.tar.gz. With a server, also uploads and activates the release. See `kalam migrate` for the options.
 set -eu
 cd "$(dirname "$0")/.."
 
 server='' check_option='' migrate_options=''
 for argument; do
     case $argument in
-    --out-of-order | --prune) migrate_options="$migrate_options $argument" ;;
+    --out-of-order | --prune | --allow-breaking=*) migrate_options="$migrate_options $argument" ;;
     --ignore-dev) check_option=$argument ;;
     -*) echo "Unknown option $argument" >&2 && exit 2 ;;
     *) server=$argument ;;
