@@ -1,14 +1,12 @@
 // Tests that the generated types of a project with listed statements accept only what its migrations allow.
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
-import { join, resolve } from 'node:path';
+import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { Auth, createClient } from '@kalamdb/client';
-import { createProject } from '../../tests/it/lib/project.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { assertErrors, createTypedProject } from './lib/typed_project.js';
 
-const root = resolve(import.meta.dirname, '../..');
-const PROJECT = '[types]\nts = "kalam.ts"\n[queries]\nallowed = ["queries.ts"]\nbrowser = ["page.ts"]\n';
+const PROJECT = '[types]\nts = "kalam.ts"\n[queries]\nallowed = ["queries.ts"]\n';
 const START = `CREATE NAMESPACE app;
 CREATE TYPE app.mood AS ENUM ('calm', 'glad');
 CREATE USER TABLE app.notes (id SERIAL PRIMARY KEY, body TEXT NOT NULL, mood app.mood, photo FILE, "Odd name" TEXT);
@@ -18,44 +16,24 @@ CREATE USER TABLE plain (id SERIAL PRIMARY KEY);
 CREATE FUNCTION app.add(a INT, b INT DEFAULT 1) RETURNS INT LANGUAGE sql AS 'SELECT a + b';
 CREATE FUNCTION app.digits() RETURNS TABLE (n INT) LANGUAGE sql AS 'SELECT generate_series(0, 9)';`;
 
-function setup(t: TestContext, files: Record<string, string>, env: Record<string, string> = {}) {
-  const tsconfig = {
-    extends: join(root, 'tsconfig.json'),
-    compilerOptions: {
-      module: 'preserve',
-      moduleResolution: 'bundler',
-      incremental: false,
-      noUnusedLocals: false,
-      typeRoots: [join(root, 'node_modules/@types')],
-    },
-    include: ['*.ts'],
-  };
-  const common = {
-    'kalam.toml': PROJECT,
-    'queries.ts': '',
-    'tsconfig.json': JSON.stringify(tsconfig),
-    'migrations/1_start.sql': START,
-  };
-  const p = createProject(t, { ...common, ...files }, env);
+const setup = (t: TestContext, files: Record<string, string>, env?: Record<string, string>) =>
+  createTypedProject(t, { 'kalam.toml': PROJECT, 'migrations/1_start.sql': START, ...files }, env);
 
-  /** Returns the compiler's errors, each with its continuation lines. */
-  function compile(): string[] {
-    const run = spawnSync(join(root, 'node_modules/.bin/tsc'), ['-p', '.'], { cwd: p.dir, encoding: 'utf8' });
-    const errors = run.stdout
-      .replaceAll('\\"', '"')
-      .split(/^(?=\S+\(\d+,\d+\): )/m)
-      .filter(Boolean);
-    assert.equal(run.status === 0, errors.length === 0, run.stderr);
-    return errors;
-  }
-  return { ...p, compile };
-}
+const QUERIES = `
+export const JOINED = 'SELECT n.id FROM app.notes n JOIN app.tags t ON t.id = n.id WHERE n.body = $1';
+export const PINS = 'SELECT * FROM app.pins';
+export const QUOTED = 'SELECT id FROM App."notes"';
+export const TAGS = 'SELECT id FROM app.tags';
+export const PLAIN = 'SELECT id FROM plain';
+export const IDS = 'SELECT id FROM app.notes';
+export const NOTES = 'SELECT * FROM app.notes';`;
 
 // A line with a comment must have an error that contains the comment's text.
 const USES = `
 import { createClient, type Client, type Watch } from '@kalamdb/client';
 import { useKalamClient, useLiveQuery, type LiveQueryResult } from '@kalamdb/react';
 import type { AppNotes, BackendSchema, Schema } from './kalam';
+import { JOINED } from './queries';
 const client = createClient<Schema>({ url: '' });
 const untyped: Client = client;
 
@@ -96,7 +74,6 @@ client.liveTable('app.tags', () => {}); // "app.tags"
 client.watch('SELECT id FROM App."notes"').insert({ body: '' });
 client.watch('SELECT id FROM app.tags').remove(1); // ALLOW DELETE ON app.tags RETURNING
 client.watch('SELECT id FROM plain').remove(1); // ALLOW DELETE ON default.plain RETURNING
-const JOINED = 'SELECT n.id FROM app.notes n JOIN app.tags t ON t.id = n.id WHERE n.body = $1';
 client.watch(JOINED, ['']).insert({ body: '' }); // pass the option
 client.watch(JOINED, [''], { table: 'app.notes' }).insert({ body: '' });
 client.watch(JOINED, [''], { table: 'app.tags' }).insert({ name: '' }); // ALLOW INSERT (name) ON app.tags RETURNING
@@ -130,27 +107,16 @@ test('the types accept only the allowed operations, columns and arguments', asyn
   const allow = `ALLOW INSERT (body, mood) ON app.notes RETURNING; ALLOW SELECT, UPDATE (body) ON app.notes;
     ALLOW DELETE ON app.tags; ALLOW CALL app.add(a);`;
   const env = { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() };
-  const p = setup(t, { 'page.ts': USES, 'migrations/2_allow.sql': allow }, env);
-  await p.run('kalam migrate && cd migrations && kalam types --queries ../page.ts -o ../kalam.ts');
+  const p = setup(t, { 'page.ts': USES, 'queries.ts': QUERIES, 'migrations/2_allow.sql': allow }, env);
+  await p.run('kalam migrate && cd migrations && kalam types --queries ../queries.ts -o ../kalam.ts');
 
-  const errors = p.compile();
-  const expected = USES.split('\n').flatMap((line, i) => {
-    const text = line.split('; // ')[1];
-    return text ? [{ at: `page.ts(${i + 1},`, text }] : [];
-  });
-  const startOf = (error: string) => error.slice(0, error.indexOf(',') + 1);
-  assert.deepEqual(
-    errors.map(startOf),
-    expected.map(({ at }) => at),
-    errors.join(''),
-  );
-  expected.forEach(({ text }, i) => assert.ok(errors[i].includes(text), `${text} in ${errors[i]}`));
+  assertErrors(USES, p.compile());
 
   const { token } = await server.createUser('ann');
   assert.match(await p.run(`kalam types --token ${token}`, 1), /cannot read the operations/);
   for (const project of ['', `${PROJECT}[server.security]\nuser_statements = "any"`]) {
     p.write('kalam.toml', project);
-    assert.doesNotMatch(await p.run('kalam types --queries page.ts'), /allowed|KalamPage|table: '/);
+    assert.doesNotMatch(await p.run('kalam types --queries queries.ts'), /allowed|KalamPage|table: '/);
   }
 });
 

@@ -13,6 +13,7 @@ import { Agent } from '../../tests/it/lib/mcp.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
+import { WITHOUT_SQL } from './lib/client_methods.js';
 import { blocks } from './lib/documents.js';
 import { createItems } from './lib/native.js';
 import { python } from './lib/python.js';
@@ -121,13 +122,6 @@ const PROBES: { [Name in keyof Client]?: (client: Client) => Promise<unknown> } 
   },
   executeAsUser: (c) => assert.rejects(c.executeAsUser(QUERY, 'ben'), UNLISTED),
 };
-const WITHOUT_SQL = `accessToken changeEmail changePassword confirmEmail confirmEmailChange connect currentUser
-  deleteAccount disconnect forgotPassword getAuthType getLastSeqId getLastVersionId
-  getReconnectAttempts getSubscriptionCount getSubscriptions initialize isConnected isReconnecting
-  isSubscribedTo login loginAnonymously logout onConnect onDisconnect onError onReceive onSend
-  onUser refreshToken requestNextBatch resetPassword setAutoReconnect setLogLevel setLogListener
-  setMaxReconnectAttempts setReconnectDelay shutdown signUp unsubscribe unsubscribeAll updateUser
-  wrapRow`;
 
 test('every method that can send SQL has a probe', () => {
   assert.deepEqual(

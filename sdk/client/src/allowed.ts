@@ -1,4 +1,5 @@
-// Types that restrict the SDK's writes, calls and table watches to those that the migrations allow.
+// Types that restrict a page to the queries that it declares, and to the writes, calls and table watches that the
+// migrations allow.
 //
 // In a project with listed statements, each entry of the generated `Schema` has a member `allowed`:
 //
@@ -7,11 +8,17 @@
 // Its keys are the allowed operations, with their columns or arguments. If a use is not allowed, the type of its
 // parameter is the text of the missing ALLOW statement, so that the compiler's error contains it. The key
 // NO_ID marks a table in which the column `id` is not a key.
-import type { AnyTables, SqlLike } from './schema.js';
+//
+// The global `KalamPage` has the texts of the declared queries and transactions. Every parameter of the SDK that takes
+// SQL must have one of the types AllowedSql, AllowedSource, AllowedTransaction and Undeclarable.
+import type { AnyTables, SqlLike, SqlText, TableName } from './schema.js';
 import type { Target, Watch, Watched } from './store.js';
 
 declare global {
-  /** Has the member `schema` in a project with listed statements. The output of `kalam types` extends it. */
+  /**
+   * Has the members `schema`, `queries` and `transactions` in a project with listed statements. The output of
+   * `kalam types` extends it.
+   */
   interface KalamPage {}
 }
 
@@ -26,6 +33,41 @@ export type IsListed<S> = string extends keyof S
     : S[keyof S] extends { allowed: object }
       ? true
       : false;
+
+/**
+ * Is 'true' if a client of `S` accepts only declared SQL. The types that version 0.1.0 generated declare none. The
+ * template literal makes the compiler compare two clients by their methods instead of their schemas, so that a
+ * `Client<S>` is a `Client`.
+ */
+type IsDeclaring<S> = `${'queries' extends keyof KalamPage ? IsListed<S> : false}`;
+
+type PageQuery = KalamPage[keyof KalamPage & 'queries'];
+type PageTransaction = KalamPage[keyof KalamPage & 'transactions'];
+
+/** The declared queries. The compiler's error prints this alias with its argument, instead of all their texts. */
+type DeclaredQuery<Remedy> = PageQuery | Remedy;
+
+type DeclareQuery = 'export the query as a constant from a file of queries.allowed in kalam.toml';
+export type DeclareTransaction =
+  'export the statements as an array, as const, from a file of queries.allowed in kalam.toml';
+
+/**
+ * The type of a parameter that takes SQL. `Text` is `string` if the method does not infer it, or if the caller has
+ * specified the row type.
+ */
+export type AllowedSql<S, Text extends string = string> =
+  IsDeclaring<S> extends 'false' ? Text : Text extends PageQuery ? Text : DeclaredQuery<DeclareQuery>;
+
+/** The type of the array of a transaction's SQL strings. */
+export type AllowedTransaction<S, Texts> =
+  IsDeclaring<S> extends 'false' ? Texts : Texts extends PageTransaction ? Texts : DeclareTransaction;
+
+/**
+ * The type of a parameter whose SQL cannot be declared, such as a tagged template. It is a subtype of `Plain`, its type
+ * in a plain `Client`, so that a `Client<S>` remains assignable to that.
+ */
+export type Undeclarable<S, Valid, Remedy extends string = DeclareQuery, Plain = Valid> =
+  IsDeclaring<S> extends 'false' ? Valid : Plain & Record<Remedy, never>;
 
 /** The type of a method that cannot be called until the developer follows `_Remedy`. */
 export interface NotAllowed<_Remedy extends string> extends Record<never, never> {}
@@ -97,25 +139,43 @@ export type AllowedTable<S, Name extends string, Op extends 'DELETE' | 'SELECT'>
       ? `ALLOW ${Op} ON ${Name}`
       : ById<S, Name, Op, Name>;
 
+/**
+ * The type of a table's name in `watch`. The compiler reports only the error of that overload, because it is the last
+ * one, so it also names the remedy for an undeclared query. `Name` is `any` if the caller has specified that row type.
+ */
+export type WatchedTable<S, Name extends string> = unknown extends Name
+  ? AnySource<S, string>
+  : Name extends TableName<S>
+    ? AllowedTable<S, Name, 'SELECT'>
+    : SqlText<S, Name> extends AllowedSql<S, Name>
+      ? TableName<S>
+      : DeclareQuery;
+
 /** The names of the tables that can be watched. */
 export type Selectable<S> =
   IsListed<S> extends false
     ? string
     : { [Name in keyof S & string]: Entry<S, Name, 'SELECT', ''> extends false ? never : Name }[keyof S & string];
 
+type DeclaredSource<S, Remedy> = Selectable<S> | DeclaredQuery<Remedy>;
+
+/** Every table and query that can be watched. `Sql` is the type of a query if it need not be declared. */
+type AnySource<S, Sql> = IsDeclaring<S> extends 'false' ? Selectable<S> | Sql : DeclaredSource<S, DeclareQuery>;
+
 /**
  * The type of a string that is SQL or a table's name. The compiler does not infer `Text` if the caller has specified
- * the row type `T`.
+ * the row type `T`. The indirect use of `Text` makes its inference many times faster if there are hundreds of queries.
  */
-export type AllowedSource<S, Text extends string, T = Record<string, unknown>> =
+export type AllowedSource<S, Text extends string, T = Record<string, unknown>> = Source<S, Each<Text>, T>;
+
+type Each<Text extends string> = Text extends unknown ? Text : never;
+type Source<S, Text extends string, T> =
   IsListed<S> extends false
     ? Text
     : string extends Text
-      ? Record<string, unknown> extends T
-        ? Text
-        : Selectable<S> | SqlLike
+      ? AnySource<S, Record<string, unknown> extends T ? Text : SqlLike>
       : Text extends SqlLike
-        ? Text
+        ? AllowedSql<S, Text>
         : AllowedTable<S, Text, 'SELECT'>;
 
 /** The table that a watch of `Text` writes to, given its option `table`. It is `string` if that is not known. */

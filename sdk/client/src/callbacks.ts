@@ -1,4 +1,5 @@
 // `live` and `liveEvents`: subscriptions that invoke a callback. Their rows consist of `KalamCellValue` cells.
+import type { AllowedSql } from './allowed.js';
 import type { Unsubscribe } from './client.js';
 import { KalamError } from './errors.js';
 import type {
@@ -11,19 +12,20 @@ import type {
 import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.js';
 import type { Row } from './messages.js';
 import { createRows } from './rows.js';
+import type { AnyTables } from './schema.js';
 import { wrapper, type RowData } from './values/cell.js';
 import { withRows } from './values/columns.js';
 import { SeqId } from './values/seq.js';
 
-export interface LiveCalls {
+export interface LiveCalls<S = AnyTables> {
   /**
    * Calls `callback` with all rows of the query, initially and after every change. When the server has acknowledged the
    * subscription, resolves to a function that ends it. Rejects with a `KalamError` if the server rejects the query.
    */
-  live<T = RowData>(sql: string, callback: (rows: T[]) => void, options?: LiveOptions<T>): Promise<Unsubscribe>;
+  live<T = RowData>(sql: AllowedSql<S>, callback: (rows: T[]) => void, options?: LiveOptions<T>): Promise<Unsubscribe>;
   /** Calls `callback` with each message of the subscription. Resolves and rejects like `live`. */
   liveEvents(
-    sql: string,
+    sql: AllowedSql<S>,
     callback: (event: SubscriptionEvent) => void,
     options?: LiveEventsOptions,
   ): Promise<Unsubscribe>;

@@ -19,9 +19,9 @@ export type Unsubscribe = () => Promise<void>;
 /** A KalamDB client. `S` is the `Schema` type that `kalam types` generates. */
 export interface Client<S extends Tables<S> = AnyTables>
   extends QueryCalls<S>,
-    FileCalls,
-    LiveCalls,
-    Iterators,
+    FileCalls<S>,
+    LiveCalls<S>,
+    Iterators<S>,
     OlderLiveCalls<S>,
     SessionCalls,
     AccountCalls,
@@ -35,7 +35,7 @@ export function createClient<S extends Tables<S> = AnyTables>(initial: ClientOpt
   const server = createCore(options, (...call) => account!.credentials(...call));
   const account: Account | undefined =
     options.auth || options.authProvider ? undefined : createAccount(server, options);
-  const queries = createQueryCalls<S>(server, options);
+  const queries = createQueryCalls(server, options);
   const live = createLiveCalls(server.live);
   return {
     ...queries,
@@ -45,7 +45,7 @@ export function createClient<S extends Tables<S> = AnyTables>(initial: ClientOpt
     ...createOlderLiveCalls(live),
     ...createSessionCalls(server, options),
     ...(account?.calls ?? withoutAccount(server)),
-    ...createWatches<S>({ ...server, options }, account?.calls.onUser),
+    ...createWatches({ ...server, options }, account?.calls.onUser),
     [core]: server,
-  };
+  } satisfies Client as never; // `S` restricts only the types
 }

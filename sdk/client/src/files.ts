@@ -1,7 +1,9 @@
 // `queryWithFiles`: statements that upload files.
+import type { AllowedSql } from './allowed.js';
 import type { Core } from './core.js';
 import type { RequestOptions } from './http.js';
 import type { Reply } from './queries.js';
+import type { AnyTables } from './schema.js';
 import { sizeOfFile, type NativeFile } from './uploads.js';
 
 export interface UploadProgress {
@@ -52,7 +54,7 @@ function fetchWithProgress(onSent: (bytes: number) => void): typeof fetch {
     });
 }
 
-export interface FileCalls {
+export interface FileCalls<S = AnyTables> {
   /**
    * Runs one INSERT or UPDATE that uploads files. `FILE('name')` in the statement refers to an entry of `files`:
    *
@@ -62,7 +64,7 @@ export interface FileCalls {
    * `{ uri, name, type }`. `onProgress` reports sizes only in browsers. Rejects with a `KalamError`.
    */
   queryWithFiles(
-    sql: string,
+    sql: AllowedSql<S>,
     files: Record<string, Blob | Uint8Array | NativeFile>,
     params?: readonly unknown[],
     onProgress?: (progress: UploadProgress) => void,

@@ -1,7 +1,7 @@
 // The public API of `@kalamdb/client`.
 export * from './values/index.js'; // This comes first, because bundles in that order compress better.
 export type { AccountCalls } from './account.js';
-export type { AllowedSource, AllowedWatch, PageSchema, TableOf } from './allowed.js';
+export type { AllowedSource, AllowedSql, AllowedWatch, PageSchema, TableOf } from './allowed.js';
 export {
   Auth,
   isLikelyTransientAuthProviderError,

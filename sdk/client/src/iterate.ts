@@ -1,5 +1,7 @@
 // `events`: the events of a live query as an async iterator.
+import type { AllowedSql } from './allowed.js';
 import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.js';
+import type { AnyTables } from './schema.js';
 import { withRows } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
 
@@ -9,7 +11,7 @@ export type RowEvent<T> = WithRows<Exclude<LiveEvent, { type: 'error' }>, T>;
 
 const MAX_BUFFERED = 1000;
 
-export interface Iterators {
+export interface Iterators<S = AnyTables> {
   /**
    * Iterates over the events of a live query, with rows as plain objects:
    *
@@ -18,7 +20,7 @@ export interface Iterators {
    * The iteration ends when the signal is aborted, and throws a `KalamError` if the query fails. If the loop falls
    * 1,000 events behind, the subscription is paused, and later resumes from the same position.
    */
-  events<T = Record<string, unknown>>(sql: string, options?: EventsOptions): AsyncGenerator<RowEvent<T>, void>;
+  events<T = Record<string, unknown>>(sql: AllowedSql<S>, options?: EventsOptions): AsyncGenerator<RowEvent<T>, void>;
 }
 export interface EventsOptions extends Omit<LiveQuery, 'sql'> {
   signal?: AbortSignal;

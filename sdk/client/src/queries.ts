@@ -1,6 +1,13 @@
 // Methods that run statements. `query` returns the server's response, `sql` returns typed objects, and `queryOne` and
 // `queryAll` return rows of `KalamCellValue` cells.
-import type { AllowedTable, AllowedValues } from './allowed.js';
+import type {
+  AllowedSql,
+  AllowedTable,
+  AllowedTransaction,
+  AllowedValues,
+  DeclareTransaction,
+  Undeclarable,
+} from './allowed.js';
 import type { Core } from './core.js';
 import { newKey, type RequestOptions } from './http.js';
 import type { Column, SqlError, SqlRequest, SqlResponse, SqlResult } from './messages.js';
@@ -70,26 +77,26 @@ export type Reply = SqlResponse & QueryResponse;
 /** Methods that run statements. If a statement or the request fails, they reject with a `KalamError`. */
 export interface QueryCalls<S extends Tables<S> = AnyTables> {
   /** Runs SQL with values for $1, $2 and so on, and returns the server's response with one result per statement. */
-  query(sql: string, params?: Params, options?: RequestOptions): Promise<Reply>;
+  query(sql: AllowedSql<S>, params?: Params, options?: RequestOptions): Promise<Reply>;
   /**
    * Runs a statement and returns its rows as plain objects. A TIMESTAMP is a `Date`, and a BIGINT is a string by
    * default. Each `${…}` is sent as a parameter:
    *
    *     const open = await client.sql<{ id: string }>`SELECT id FROM chat.messages WHERE room = ${room}`;
    */
-  sql<T = Record<string, unknown>>(text: TemplateStringsArray, ...values: unknown[]): Promise<T[]>;
+  sql<T = Record<string, unknown>>(text: Undeclarable<S, TemplateStringsArray>, ...values: unknown[]): Promise<T[]>;
   /** Without a type argument, the parameters and rows have the types that `kalam types` has generated for the text. */
   sql<T = Record<string, unknown>, Text extends string = string>(
-    text: Text,
+    text: AllowedSql<S, Text>,
     ...rest: QueryArguments<Text, Params, RequestOptions>
   ): Promise<RowOf<Text, T>[]>;
   /** Returns the first row as an object of `KalamCellValue` cells, or null if there are no rows. */
-  queryOne(sql: string, params?: Params, options?: RequestOptions): Promise<RowData | null>;
+  queryOne(sql: AllowedSql<S>, params?: Params, options?: RequestOptions): Promise<RowData | null>;
   /** Returns all rows as objects of `KalamCellValue` cells. */
-  queryAll(sql: string, params?: Params, options?: RequestOptions): Promise<RowData[]>;
+  queryAll(sql: AllowedSql<S>, params?: Params, options?: RequestOptions): Promise<RowData[]>;
   /** Returns all rows as `KalamRow` objects that are bound to `table`, so that their files have download URLs. */
   queryRows<T extends object = Record<string, JsonValue>>(
-    sql: string,
+    sql: AllowedSql<S>,
     table: string,
     params?: Params,
     options?: RequestOptions,
@@ -97,7 +104,7 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
   /** Binds an existing row to `table`, so that its files have download URLs. */
   wrapRow<T extends object = Record<string, JsonValue>>(row: T | RowData, table: string): KalamRow<T>;
   /** Runs one statement as another user. Rejects with a `TypeError` if the statement or the user is empty. */
-  executeAsUser(sql: string, user: string, params?: Params, options?: RequestOptions): Promise<Reply>;
+  executeAsUser(sql: AllowedSql<S>, user: string, params?: Params, options?: RequestOptions): Promise<Reply>;
   /** Calls an SQL function with named arguments, and returns its result. It is queued and retried like a write. */
   call<Name extends FunctionName<S>, Given = FunctionArguments<S, Name>>(
     name: Name,
@@ -137,7 +144,10 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
    *       sql`INSERT INTO shop.orders (item) VALUES (${id})`,
    *     ]);
    */
-  transaction(statements: readonly Statement[], options?: RequestOptions): Promise<Results>;
+  transaction(
+    statements: Undeclarable<S, readonly Statement[], DeclareTransaction>,
+    options?: RequestOptions,
+  ): Promise<Results>;
   /**
    * Runs an interactive transaction and returns the result of `work`. Statements sent through `tx` are committed when
    * `work` returns, and rolled back if it throws. After a conflict or a server failure, `work` runs again, up to five
@@ -149,7 +159,10 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
    *       return n - 1;
    *     });
    */
-  transaction<T>(work: (tx: Transaction<S>) => T, options?: TransactionOptions): Promise<Awaited<T>>;
+  transaction<T>(
+    work: Undeclarable<S, (tx: Transaction<S>) => T, DeclareTransaction, (tx: Transaction) => T>,
+    options?: TransactionOptions,
+  ): Promise<Awaited<T>>;
   /**
    * Runs an array of SQL strings in one request and one transaction, with one list of parameters for each. Rejects with
    * a `TypeError` if the number of lists differs.
@@ -158,7 +171,7 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
    *     await client.transaction(BUY, [[id], [id]]);
    */
   transaction<const Texts extends readonly string[]>(
-    texts: Texts,
+    texts: AllowedTransaction<S, Texts>,
     params: TransactionParams<Texts>,
     options?: RequestOptions,
   ): Promise<Results>;
@@ -198,10 +211,10 @@ function addNamedRows(result: SqlResult): void {
   }
 }
 
-export function createQueryCalls<S extends Tables<S>>(
+export function createQueryCalls(
   core: Pick<Core, 'servers' | 'namespace' | 'run' | 'request' | 'keys'>,
   options: PlainOptions,
-): QueryCalls<S> {
+): QueryCalls {
   const { servers, namespace = 'default', run } = core;
   async function send(request: SqlRequest, more?: RequestOptions): Promise<Reply> {
     const response: Reply = await run({ ...request, reason: more?.reason }, more);
@@ -254,11 +267,11 @@ export function createQueryCalls<S extends Tables<S>>(
   }
 
   /** Returns the methods of the transaction that `runInside` belongs to, acting as `user` if there is one. */
-  function bindTransaction(runInside: Core['run'], user?: string): Transaction<S> {
+  function bindTransaction(runInside: Core['run'], user?: string): Transaction {
     const run: Core['run'] = (request, more) =>
       runInside(user ? { ...request, sql: asUserSql(request.sql!, user) } : request, more);
     // `tx` has no `transaction` method, because a nested transaction would commit independently.
-    const { transaction: _, ...tx } = createQueryCalls<S>({ ...core, run }, options);
+    const { transaction: _, ...tx } = createQueryCalls({ ...core, run }, options);
     return {
       ...tx,
       asUser(id) {
@@ -301,7 +314,7 @@ export function createQueryCalls<S extends Tables<S>>(
     update: async (table, id, changes, more) => write('update', table, changes as object, { id }, more),
     delete: async (table, id, more) => void (await write('remove', table, {}, { id }, more)),
 
-    async transaction<T>(input: readonly (Statement | string)[] | ((tx: Transaction<S>) => T), ...rest: unknown[]) {
+    async transaction<T>(input: readonly (Statement | string)[] | ((tx: Transaction) => T), ...rest: unknown[]) {
       const lists = (Array.isArray(rest[0]) ? rest.shift() : undefined) as Params[] | undefined;
       const more = rest[0] as RequestOptions | undefined;
       if (typeof input === 'function') {

@@ -1,11 +1,13 @@
 // `@kalamdb/client/small`: a minimal `createClient` for size-sensitive pages. It has only queries, and live queries
 // with plain objects. Packages that build on `client[core]` also work with it.
+import type { AllowedSql } from './allowed.js';
 import { core, createCore, type Core, type CoreOptions } from './core.js';
 import { KalamError } from './errors.js';
 import type { RequestOptions } from './http.js';
 import type { LiveQuery } from './live.js';
 import type { SqlResponse } from './messages.js';
 import { createRows } from './rows.js';
+import type { AnyTables, Tables } from './schema.js';
 import { plain, type PlainOptions } from './values/plain.js';
 
 export { Auth } from './auth.js';
@@ -16,15 +18,20 @@ export interface SmallLiveOptions extends Omit<LiveQuery, 'sql'> {
   onError?: (error: KalamError) => void;
 }
 
-export interface SmallClient {
+/** `S` is the `Schema` type that `kalam types` generates. */
+export interface SmallClient<S extends Tables<S> = AnyTables> {
   /** Runs SQL with values for $1, $2 and so on, and returns the server's response. Rejects with a `KalamError`. */
-  query(sql: string, params?: readonly unknown[], options?: Omit<RequestOptions, 'reason'>): Promise<SqlResponse>;
+  query(
+    sql: AllowedSql<S>,
+    params?: readonly unknown[],
+    options?: Omit<RequestOptions, 'reason'>,
+  ): Promise<SqlResponse>;
   /**
    * Calls `callback` with all rows, initially and after every change. Resolves to a function that ends the query, or
    * rejects with a `KalamError`.
    */
   live<T = Record<string, unknown>>(
-    sql: string,
+    sql: AllowedSql<S>,
     callback: (rows: readonly T[]) => void,
     options?: SmallLiveOptions,
   ): Promise<() => void>;
@@ -36,7 +43,7 @@ export interface SmallClient {
 /**
  * Creates a minimal client. Throws a `TypeError` unless the options have `url`, and either `auth` or `authProvider`.
  */
-export function createClient(options: CoreOptions & PlainOptions): SmallClient {
+export function createClient<S extends Tables<S> = AnyTables>(options: CoreOptions & PlainOptions): SmallClient<S> {
   const server = createCore(options);
   return {
     query: (sql, params, more) => server.run({ sql, params: params?.slice() }, more),

@@ -1,5 +1,5 @@
 // `watch` and `preload`: live queries as stores. Callers with the same query share one store.
-import type { AllowedSource, AllowedTable, AllowedWatch, TableOf } from './allowed.js';
+import type { AllowedSource, AllowedWatch, TableOf, WatchedTable } from './allowed.js';
 import { KalamError, notify } from './errors.js';
 import { encode } from './http.js';
 import type { SubscriptionAck } from './messages.js';
@@ -38,11 +38,11 @@ export interface WatchCalls<S extends Tables<S> = AnyTables> {
     source: AllowedSource<S, SqlText<S, Text>, T> | null,
     ...rest: QueryArguments<Text, WatchQuery, WatchOptions<Table>>
   ): AllowedWatch<S, TableOf<Text, Table>, RowOf<Text, T>>;
-  watch<Name extends TableName<S>>(
-    table: AllowedTable<S, Name, 'SELECT'>,
-    query?: TableQuery<S[Name]['row']>,
+  watch<Name extends TableName<S> | (string & {})>(
+    table: WatchedTable<S, Name>,
+    query?: TableQuery<S[Name & keyof S]['row']>,
     options?: WatchOptions,
-  ): AllowedWatch<S, Name, S[Name]['row'], Watch<S[Name]['row'], S[Name]['new']>>;
+  ): AllowedWatch<S, Name, S[Name & keyof S]['row'], Watch<S[Name & keyof S]['row'], S[Name & keyof S]['new']>>;
   /** Fetches the current rows of a query once, for the `initial` option of a watch. Rejects with a `KalamError`. */
   preload<Text extends string>(source: AllowedSource<S, Text>, query?: WatchQuery): Promise<Preloaded>;
 }
@@ -81,10 +81,7 @@ function toSpec(source: string, query: WatchQuery = [], table?: string): WatchSp
   return { ...limitOf(source, query), table: table ?? (more ? undefined : only?.[1]) };
 }
 
-export function createWatches<S extends Tables<S> = AnyTables>(
-  source: WatchSource,
-  onUser?: (listener: () => void) => void,
-): WatchCalls<S> {
+export function createWatches(source: WatchSource, onUser?: (listener: () => void) => void): WatchCalls {
   const writes = source.device?.writes ?? createWrites(source.namespace);
   const stores = new Map<string, WeakRef<Watch<never>>>();
   let sweepSize = 0;
@@ -122,7 +119,7 @@ export function createWatches<S extends Tables<S> = AnyTables>(
         sweep();
       }
       return store;
-    }) as WatchCalls<S>['watch'],
+    }) as WatchCalls['watch'],
 
     preload(from, query) {
       const { sql, params } = toSpec(from, query);

@@ -3,9 +3,12 @@ import { plain, type SqlResponse } from '@kalamdb/client';
 import { PostgresAdapter, PostgresQueryCompiler, type DatabaseConnection, type Dialect } from 'kysely';
 import { introspector } from './introspect.js';
 
-/** The client method that this package uses. */
+/**
+ * The client method that this package uses. It is a property, whose parameters the compiler compares strictly, so that
+ * a client that accepts only declared queries is rejected.
+ */
 export interface Queryable {
-  query(sql: string, params?: unknown[], options?: { signal?: AbortSignal }): Promise<Pick<SqlResponse, 'results'>>;
+  query: (sql: string, params?: unknown[], options?: { signal?: AbortSignal }) => Promise<Pick<SqlResponse, 'results'>>;
 }
 
 /** Migrations run one statement at a time and take no lock, so they must be run from a single process. */

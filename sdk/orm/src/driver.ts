@@ -5,9 +5,12 @@ import type { DrizzleConfig } from 'drizzle-orm';
 import { drizzle as proxy, type PgRemoteDatabase, type RemoteCallback } from 'drizzle-orm/pg-proxy';
 import { shiftParams, splitNames } from './statement.js';
 
-/** The client method that this package uses. */
+/**
+ * The client method that this package uses. It is a property, whose parameters the compiler compares strictly, so that
+ * a client that accepts only declared queries is rejected.
+ */
 export interface Queryable {
-  query(sql: string, params?: unknown[]): Promise<{ results: SqlResult[] }>;
+  query: (sql: string, params?: unknown[]) => Promise<{ results: SqlResult[] }>;
 }
 
 /** A client that also supports interactive transactions, which `db.transaction` needs. */

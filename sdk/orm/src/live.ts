@@ -26,11 +26,12 @@ export interface TableSubscriptionEvent<R> {
   old_values?: Partial<R>[];
 }
 
+// These are properties for the same reason as in `Queryable`.
 export interface LiveClient {
-  live(sql: string, callback: (rows: Row[]) => void, options?: object): Promise<Stop>;
+  live: (sql: string, callback: (rows: Row[]) => void, options?: object) => Promise<Stop>;
 }
 export interface EventClient {
-  liveEvents(sql: string, callback: (event: TableSubscriptionEvent<Row>) => void, options?: object): Promise<Stop>;
+  liveEvents: (sql: string, callback: (event: TableSubscriptionEvent<Row>) => void, options?: object) => Promise<Stop>;
 }
 
 const types: Record<string, DataType> = {

@@ -1,6 +1,6 @@
 // The SQL of the page. The texts are fixed, and check no permissions, because the policies do that.
 // `kalam dev` generates their parameter and row types in kalam.ts.
-import type { Client, KalamError, RowOf } from '@kalamdb/client';
+import type { Client, KalamError, PageSchema, RowOf } from '@kalamdb/client';
 
 export const PROFILE = 'SELECT id, name FROM team.people WHERE id = CURRENT_USER()';
 
@@ -65,14 +65,14 @@ export const CONTEXT_END = `
   SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later`;
 
 /** Returns the message `target`, and the one at which CONTEXT must end to show it. */
-export async function findContext(client: Pick<Client, 'sql'>, room: string, target: string) {
+export async function findContext(client: Pick<Client<PageSchema>, 'sql'>, room: string, target: string) {
   const [{ id }] = await client.sql(CONTEXT_END, [room, target]);
   return { target, end: id ?? target };
 }
 
 /** Loads older messages. If the list has reached the size limit of a live query, returns a context to replace it. */
 export async function loadOlder(
-  client: Pick<Client, 'sql'>,
+  client: Pick<Client<PageSchema>, 'sql'>,
   list: { rows: readonly MessageRow[]; loadMore(): Promise<void> },
 ) {
   const { room, id } = list.rows.at(-1)!;

@@ -1,5 +1,5 @@
 // Legacy aliases of `live` and `liveEvents`, and methods that report on subscriptions.
-import type { Selectable } from '../allowed.js';
+import type { AllowedSql, Selectable } from '../allowed.js';
 import type { LiveCalls } from '../callbacks.js';
 import type { Unsubscribe } from '../client.js';
 import type { LiveEventsOptions, LiveOptions, SubscriptionEvent } from '../events.js';
@@ -17,7 +17,7 @@ export interface OlderLiveCalls<S = AnyTables> {
     options?: LiveOptions<T>,
   ): Promise<Unsubscribe>;
   subscribe(table: Selectable<S>, callback: Listener, options?: LiveEventsOptions): Promise<Unsubscribe>;
-  subscribeWithSql(sql: string, callback: Listener, options?: LiveEventsOptions): Promise<Unsubscribe>;
+  subscribeWithSql(sql: AllowedSql<S>, callback: Listener, options?: LiveEventsOptions): Promise<Unsubscribe>;
   unsubscribeAll(): Promise<void>;
   getSubscriptionCount(): number;
   isSubscribedTo(tableOrSql: string): boolean;
