@@ -41,8 +41,8 @@ test('a transaction of strings takes one list of parameters for each, and then i
     assert.deepEqual((await client.transaction(MOVE, [[2], [1]], options))[1]!.named_rows, [{ id: 1 }], attempt);
   }
   await assert.rejects(client.transaction(MOVE, [[3], ['not a number']]), { name: 'KalamError' });
-  await assert.rejects(client.transaction(MOVE, [[3]] as never), /needs parameters for each statement/);
-  await assert.rejects(client.transaction(MOVE as never), /needs parameters for each statement/);
+  await assert.rejects(client.transaction(MOVE, [[3]] as never), /parameter/i);
+  await assert.rejects(client.transaction(MOVE as never), /parameter/i);
   assert.deepEqual(await client.sql`SELECT id FROM sdk.moves`, [{ id: 2 }]);
 });
 

@@ -164,8 +164,7 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
     options?: TransactionOptions,
   ): Promise<Awaited<T>>;
   /**
-   * Runs an array of SQL strings in one request and one transaction, with one list of parameters for each. Rejects with
-   * a `TypeError` if the number of lists differs.
+   * Runs an array of SQL strings in one request and one transaction, with one list of parameters for each:
    *
    *     const BUY = ['UPDATE shop.stock SET n = n - 1 WHERE id = $1', 'INSERT INTO shop.orders VALUES ($1)'] as const;
    *     await client.transaction(BUY, [[id], [id]]);
@@ -315,16 +314,13 @@ export function createQueryCalls(
     delete: async (table, id, more) => void (await write('remove', table, {}, { id }, more)),
 
     async transaction<T>(input: readonly (Statement | string)[] | ((tx: Transaction) => T), ...rest: unknown[]) {
-      const lists = (Array.isArray(rest[0]) ? rest.shift() : undefined) as Params[] | undefined;
+      const lists = (Array.isArray(rest[0]) ? rest.shift() : []) as Params[];
       const more = rest[0] as RequestOptions | undefined;
       if (typeof input === 'function') {
         return inTransaction(core, (run) => input(bindTransaction(core.keys?.run(run) ?? run)), more) as never;
       }
-      if (typeof input[0] === 'string' && lists?.length !== input.length) {
-        throw new TypeError('transaction() needs parameters for each statement');
-      }
       const statements = input
-        .map((one, i): Statement => (typeof one === 'string' ? { sql: one, params: lists![i] } : one))
+        .map((one, i): Statement => (typeof one === 'string' ? { sql: one, params: lists[i] } : one))
         .map(({ sql, params, parameters = params }) => ({ sql, params: parameters?.slice() }));
       return (await send({ transaction: true, statements }, more)).results as never;
     },
