@@ -9,7 +9,8 @@
  *
  * With R rooms, user U views room U % R, and is also a member of the next four. Heartbeats and delayed read marks
  * continue between runs. A latency starts at the scheduled time, so a stall counts for every message that it delays.
- * The program fails if a message does not reach both viewers of its room, or reaches another page. */
+ * The program fails if a message does not reach both viewers of its room, or reaches another page. With
+ * --check-inbox, a run also ends only when the inbox of each member shows the newest message of its rooms. */
 #include "live.h"
 #include "options.h"
 #include <inttypes.h>
@@ -74,6 +75,7 @@ struct page {
     uint64_t mark_ns; /* earliest time of the next read mark */
     uint64_t heartbeat_ns;
     bool has_unmarked;
+    uint64_t inbox[ROOMS_PER_USER]; /* the number of the newest message that it shows for each of its rooms */
 };
 
 static struct {
@@ -86,6 +88,7 @@ static struct {
     bool mark_by_id, mark_first, mark_with_key; /* see `Marks` in lib/team_chat_setup.ts */
     bool send_only;                             /* opens no pages, and sends nothing but messages */
     bool one_room;
+    bool check_inbox;
 } cfg;
 
 static struct run {
@@ -292,12 +295,54 @@ static bool starts_with(const struct kl_bench_ws_frame *f, const char *text) {
     return f->len >= strlen(text) && memcmp(f->data, text, strlen(text)) == 0;
 }
 
+static const struct room *room_of(unsigned user, unsigned i) { return &rooms[(user + i) % cfg.n_rooms]; }
+
+/* Records the rows that a page's inbox receives. Exits if one belongs to a room of which its user is not a member. */
+static void on_inbox_event(unsigned user, const struct kl_bench_ws_frame *f) {
+    static const char room_key[] = "{\"room\":\"", number_key[] = "\",\"number\":\"";
+    const char *at = f->data, *end = at + f->len;
+    while ((at = memmem(at, (size_t)(end - at), room_key, strlen(room_key))) != NULL) {
+        char *after_id;
+        uint64_t id = strtoull(at + strlen(room_key), &after_id, 10);
+        unsigned i = 0;
+        while (i < ROOMS_PER_USER && room_of(user, i)->id != id) {
+            i++;
+        }
+        if (i == ROOMS_PER_USER) {
+            kl_bench_unexpected(f);
+        }
+
+        /* A delta omits an unchanged number, and the old values of a row have a lower one. */
+        at = after_id;
+        if (strncmp(at, number_key, strlen(number_key)) == 0) {
+            uint64_t number = strtoull(at + strlen(number_key), NULL, 10), *shown = &pages[user].inbox[i];
+            *shown = number > *shown ? number : *shown;
+        }
+    }
+}
+
+/* Returns the number of inbox rows that do not show the newest acknowledged message of their room. */
+static unsigned count_outdated_inbox_rows(void) {
+    unsigned n = 0;
+    for (unsigned u = 0; cfg.check_inbox && u < synced_pages; u++) {
+        for (unsigned i = 0; i < ROOMS_PER_USER; i++) {
+            n += pages[u].inbox[i] != room_of(u, i)->total;
+        }
+    }
+    return n;
+}
+
 /* Records the messages that a page's list receives, without parsing the JSON. Exits on an error. */
 static void on_event(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
     if (starts_with(f, "{\"type\":\"error\"")) {
         kl_bench_unexpected(f);
     }
     synced_pages += starts_with(f, "{\"type\":\"synced\"");
+    bool is_inbox = starts_with(f, "{\"type\":\"change\",\"subscription_id\":\"inbox\"") ||
+                    starts_with(f, "{\"type\":\"initial_data_batch\",\"subscription_id\":\"inbox\"");
+    if (cfg.check_inbox && is_inbox) {
+        on_inbox_event(s->index, f);
+    }
     if (!starts_with(f, "{\"type\":\"change\",\"subscription_id\":\"messages\"")) {
         return;
     }
@@ -371,7 +416,8 @@ static void tick(uint64_t now) {
             "message %" PRIu64 " was not %s", oldest_message, m->awaited & RESPONSE ? "acknowledged" : "delivered");
     }
     if (run.is_active && now > run.end_ns + TIMEOUT_NS) {
-        kl_bench_die("%u requests have not finished", open_requests);
+        kl_bench_die("%u requests have not finished, and %u inbox rows are outdated", open_requests,
+            count_outdated_inbox_rows());
     }
 }
 
@@ -398,7 +444,7 @@ static uint64_t advance_run(uint64_t now) {
     while (run.is_active && open_messages < run.window && open_requests < REQUESTS_MAX) {
         uint64_t due = run.rate > 0 ? run.begin_ns + run.sent * 1000 * MS / run.rate : now;
         if (due >= run.end_ns) {
-            if (open_messages == 0 && open_requests == 0) {
+            if (open_messages == 0 && open_requests == 0 && count_outdated_inbox_rows() == 0) {
                 finish_run(now);
             }
             break;
@@ -459,6 +505,7 @@ static void configure(int argc, char **argv) {
         KL_BENCH_FLAG("mark-with-key", &cfg.mark_with_key),
         KL_BENCH_FLAG("send-only", &cfg.send_only),
         KL_BENCH_FLAG("one-room", &cfg.one_room),
+        KL_BENCH_FLAG("check-inbox", &cfg.check_inbox),
         {0},
     };
     kl_bench_options(argc, argv, options);

@@ -35,6 +35,7 @@ async function prepareArguments({ nodes, server, clients, variant, workload }: T
     args.push(`--${name}=${join(dir, name)}`);
   }
   if (marks.column === 'id') args.push('--mark-by-id');
+  if (statements.inbox.startsWith('SELECT room, number,')) args.push('--check-inbox');
   if (marks.sendsFirst) args.push('--mark-first');
   if (!marks.repeatable) args.push('--mark-with-key');
   return args;

@@ -68,12 +68,13 @@ export async function findSustained(firstRate: number, factor: number, attempt: 
   return run;
 }
 
-/** Measures the workload's DELIVERY_PARTS, with `history` archived messages. `sustained` includes `saturated`. */
+/** Measures the workload's DELIVERY_PARTS, with `history` archived messages. `sustained` includes `saturated`, and a run
+ * at half of its rate. */
 export async function measureDelivery(variant: Variant, workload: Workload, history: number, options: LoadOptions) {
   const { parts } = workload;
   const team = await startAged(variant, workload, history);
   const client = await startClient(team);
-  const runs: Partial<Record<(typeof DELIVERY_PARTS)[number], LoadRun>> = {};
+  const runs: Partial<Record<(typeof DELIVERY_PARTS)[number] | 'half', LoadRun>> = {};
   await client.saturate(options.isQuick ? 1 : 4); // warms up
   if (parts.includes('saturated') || parts.includes('sustained')) {
     runs.saturated = await client.saturate(secondsOf(options, 8));
@@ -83,6 +84,7 @@ export async function measureDelivery(variant: Variant, workload: Workload, hist
     // A fixed rate can exceed the saturated one, because the server combines more work if more messages wait.
     const firstRate = Math.round(runs.saturated!.rate * 1.25);
     runs.sustained = await findSustained(firstRate, options.isQuick ? 1.5 : 1.08, attempt);
+    runs.half = runs.sustained && (await client.drive(Math.round(runs.sustained.rate / 2), secondsOf(options, 10)));
   }
   if (parts.includes('steady')) {
     const rate = options.rate ?? STEADY_RATE;

@@ -21,7 +21,7 @@ export interface LoadRun {
 export interface DeliveryResults {
   history: number;
   limit_ms: number;
-  sizes: { pages: number; steady?: LoadRun; sustained?: LoadRun; saturated?: LoadRun }[];
+  sizes: { pages: number; steady?: LoadRun; half?: LoadRun; sustained?: LoadRun; saturated?: LoadRun }[];
 }
 
 /** The costs that bench/features/team_chat.ts measures. */
@@ -49,17 +49,19 @@ const COLUMNS = ['Messages per second', 'p99 delivery time', "Server's CPU time 
 const format = (value: number) => value.toLocaleString('en-US', { maximumSignificantDigits: 3 });
 
 const describeRate = (users: number, { rate, p99_ms }: ChatResults['steps'][number]) =>
-  `With ${format(users)} users online, KalamDB delivers **${format(rate)} messages per second** with a p99 ` +
+  `With ${format(users)} users online, KalamDB delivers up to **${format(rate)} messages per second** with a p99 ` +
   `delivery time of ${format(p99_ms!)} ms.`;
 
 /** Returns the paragraphs about the template's rates. Throws if a run is missing. */
 export function deliveryParagraphs({ history, limit_ms, sizes }: DeliveryResults): string[] {
-  const rows = sizes.flatMap(({ pages, steady, sustained, saturated }) =>
-    Object.entries({ Light: steady, Sustained: sustained, Saturated: saturated }).map(([load, run]) => {
-      if (!run) throw new Error(`the template has no result for ${load.toLowerCase()} load with ${pages} pages`);
-      const times = [run.p99_ms, run.cpu_ms, run.client_ms].map((ms) => `${format(ms)} ms`);
-      return [format(pages), load, format(run.rate), ...times];
-    }),
+  const rows = sizes.flatMap(({ pages, steady, half, sustained, saturated }) =>
+    Object.entries({ Light: steady, ...(half && { Half: half }), Sustained: sustained, Saturated: saturated }).map(
+      ([load, run]) => {
+        if (!run) throw new Error(`the template has no result for ${load.toLowerCase()} load with ${pages} pages`);
+        const times = [run.p99_ms, run.cpu_ms, run.client_ms].map((ms) => `${format(ms)} ms`);
+        return [format(pages), load, format(run.rate), ...times];
+      },
+    ),
   );
   return [
     sizes.map(({ pages, sustained }) => describeRate(pages, sustained!)).join(' '),
