@@ -11,11 +11,12 @@ import { join, resolve } from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { type Caller, open, post, receive } from '../it/lib/attackers.js';
 import { parseStatements } from '../it/lib/chat_load.js';
-import type { Client } from '../it/lib/http.js';
+import { Client } from '../it/lib/http.js';
 import { attack, type Message, type Plan, type Report } from '../it/lib/listed_attackers.js';
 import { abbreviate, findCostliestTexts, Generator, readEntries, sampleRows } from '../it/lib/listed_requests.js';
 import { assertTiming, type Random, seeded, sleep } from '../it/lib/random.js';
 import { Server } from '../it/lib/server.js';
+import { Socket } from '../it/lib/ws.js';
 
 const SECONDS = Number(process.env.KL_IT_ATTACK_SECONDS ?? 30);
 const ACCOUNTS = process.env.KL_IT_ACCOUNTS ? [Number(process.env.KL_IT_ACCOUNTS)] : [1, 30, 100];
@@ -23,6 +24,8 @@ const VISIT_MS = 250;
 const VISITS = (SECONDS * 1000) / VISIT_MS;
 const BUDGET_MB = 128;
 const WAIT_CPU_MS = 100;
+const CHEAP_RESULTS = 1000;
+const SUBSCRIPTIONS_PER_SOCKET = 100;
 const TIMEOUT_MS = 30_000;
 const PASSWORD = 'Long-Enough-7!';
 const examples = resolve(import.meta.dirname, '../../examples');
@@ -213,6 +216,62 @@ function printEntries(t: TestContext, { entries }: Plan, { outcomes, slowest }: 
   }
 }
 
+/** Lets an honest member visit every VISIT_MS, and returns the errors. */
+async function visitAll(server: Server, app: Application, members: Client[], measure: Measure): Promise<string[]> {
+  const failures: string[] = [];
+  const visits: Promise<unknown>[] = [];
+  const start = performance.now();
+  for (let i = 0; i < VISITS; i++) {
+    await sleep(start + i * VISIT_MS - performance.now());
+    const { user } = members[i % members.length];
+    visits.push(visit(server, app, user, measure).catch((error) => failures.push(error.message)));
+  }
+  await Promise.all(visits);
+  return failures;
+}
+
+/** One account subscribes to many cheap results, all of which change as fast as a trusted account can write. */
+async function runWithChangingResults(t: TestContext): Promise<void> {
+  const { server, app, members, plan } = await deploy(t, 'team-chat', 1);
+  const root = server.root();
+  const room = await root.value("SELECT id FROM team.rooms WHERE name = 'Private'");
+  await root.ok("UPDATE team.messages SET body = 'short' WHERE room = $1", [room]);
+  const id = await root.value('SELECT max(id) FROM team.messages WHERE room = $1', [room]);
+  const attacker = new Client(
+    () => server.url,
+    () => plan.accounts[0].token,
+    'hostile0',
+  );
+  const changed = new Set<string>();
+  for (let first = 0; first < CHEAP_RESULTS; first += SUBSCRIPTIONS_PER_SOCKET) {
+    const socket = await Socket.open(attacker, { path: '/v1/ws', keep: false });
+    t.after(() => socket.drop());
+    for (let i = first; i < first + SUBSCRIPTIONS_PER_SOCKET; i++) {
+      socket.handlers.set(`${i}`, ({ type }) => type === 'change' && changed.add(`${i}`));
+      socket.send({ type: 'subscribe', subscription: { id: `${i}`, sql: app.watch().sql, params: [room, 1 + i] } });
+    }
+  }
+
+  let isWriting = true;
+  async function write(): Promise<void> {
+    while (isWriting) await root.ok('UPDATE team.messages SET body = $1 WHERE id = $2', [randomUUID(), id]);
+  }
+  const writing = write();
+  const waits: number[] = [];
+  const failures = await visitAll(server, app, members, async (step, act) => {
+    const cpuMs = server.cpuMs();
+    const result = await act();
+    if (step === 'send' || step === 'receive') waits.push(server.cpuMs() - cpuMs);
+    return result;
+  });
+  isWriting = false;
+  await writing;
+
+  t.diagnostic(`the longest wait of a message was ${Math.max(...waits)} ms of CPU time`);
+  assert.deepEqual([failures, changed.size], [[], CHEAP_RESULTS]);
+  assertTiming(Math.max(...waits) <= WAIT_CPU_MS, `a message waited for ${Math.max(...waits)} ms of CPU time`);
+}
+
 async function run(t: TestContext, template: string, accounts: number): Promise<void> {
   const { server, app, members, plan } = await deploy(t, template, accounts);
   const startMb = readMemoryMb(server, 'VmRSS');
@@ -234,7 +293,6 @@ async function run(t: TestContext, template: string, accounts: number): Promise<
   await Promise.race([once(child, 'message'), reported]);
 
   const waits: Record<string, { cpuMs: number; ms: number; wave: string[] }[]> = {};
-  const failures: string[] = [];
   const measure: Measure = async (step, act) => {
     const [cpuMs, ms, wave] = [server.cpuMs(), performance.now(), waves.at(-1)!.names];
     const result = await act().catch((error) => {
@@ -243,16 +301,10 @@ async function run(t: TestContext, template: string, accounts: number): Promise<
     (waits[step] ??= []).push({ cpuMs: server.cpuMs() - cpuMs, ms: performance.now() - ms, wave });
     return result;
   };
-  const visits: Promise<unknown>[] = [];
-  const start = performance.now();
-  for (let i = 0; i < VISITS; i++) {
-    await sleep(start + i * VISIT_MS - performance.now());
-    const { user } = members[i % members.length];
-    visits.push(visit(server, app, user, measure).catch((error) => failures.push(error.message)));
-  }
+  const visits = visitAll(server, app, members, measure);
   const report = await reported;
   child.kill('SIGKILL');
-  await Promise.all(visits);
+  const failures = await visits;
   assert.ok(server.alive(), `the server has exited during ${waves.at(-1)!.names}: ${server.log()}`);
   const growthMb = readMemoryMb(server, 'VmHWM') - startMb;
 
@@ -288,6 +340,7 @@ if (process.env.KL_IT_ATTACKERS === undefined) {
       test(`${template} withstands its listed requests from ${accounts} accounts`, (t) => run(t, template, accounts));
     }
   }
+  test(`team-chat withstands an account with ${CHEAP_RESULTS} cheap results that all change`, runWithChangingResults);
 } else {
   process.once('message', (plan: Plan) => void attack(plan)).on('disconnect', () => process.exit());
 }
