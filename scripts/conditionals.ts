@@ -28,8 +28,8 @@ function side(tokens: Token[], at: number, step: 1 | -1): string[] {
   for (let i = at + step; i >= 0 && i < tokens.length; i += step) {
     const { text } = tokens[i]!;
     if (omits.length === 0 && (closing.includes(text) || /^([;,]|=|return)$/.test(text))) break;
-    if (opening.includes(text)) omits.push(text !== '(' || /^\w/.test(tokens[i - 1]!.text));
     if (!omits.includes(true)) found.push(text);
+    if (opening.includes(text)) omits.push(text !== '(' || /^\w/.test(tokens[i - 1]!.text));
     if (closing.includes(text)) omits.pop();
   }
   return step > 0 ? found : found.reverse();

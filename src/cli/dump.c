@@ -447,7 +447,10 @@ static enum kl_rc write_to(struct kl_dump *d, int fd, struct kl_err *err) {
     enum kl_rc rc = write_all(d, err);
     bool is_written = fflush(d->file) == 0 && (rc != KL_OK || fsync(fd) == 0 || errno == EINVAL);
     is_written &= fclose(d->file) == 0;
-    return is_written || rc != KL_OK ? rc : kl_fail(err, KL_E_IO, "%s: %s", d->path, strerror(errno));
+    if (rc == KL_OK && !is_written) {
+        return kl_fail(err, KL_E_IO, "%s: %s", d->path, strerror(errno));
+    }
+    return rc;
 }
 
 /* Writes the script to a temporary file, which replaces d->path only if it is complete. */

@@ -755,7 +755,10 @@ static enum kl_rc change_table(
     if (serial != NULL) {
         kl__ddl_add_notice(d, "the column's sequence is also dropped, because each user has a separate position in it");
     }
-    return rc == KL_OK && a->op == KL_ALTER_POLICY ? warn_of_text_ids(d, err) : rc;
+    if (rc == KL_OK && a->op == KL_ALTER_POLICY) {
+        return warn_of_text_ids(d, err);
+    }
+    return rc;
 }
 
 enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {

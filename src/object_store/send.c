@@ -193,7 +193,9 @@ static enum kl_rc back_off(struct kl_object_store *b, const struct kl_object_sto
     for (int64_t left; (left = end_ns - kl_clock_mono_ns()) > 0;) {
         struct kl_err until_err;
         enum kl_rc rc = kl_object_store__check_until(until, &until_err);
-        rc = rc == KL_OK ? check_silence(b, r->began_ns, 0, &until_err) : rc;
+        if (rc == KL_OK) {
+            rc = check_silence(b, r->began_ns, 0, &until_err);
+        }
         if (rc != KL_OK) { /* keep the last attempt's error in the message */
             kl_err_prefix(err, "%s after %u attempts; last error", until_err.msg, attempt + 1);
             return err->rc = rc;

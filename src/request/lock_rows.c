@@ -230,7 +230,8 @@ static enum kl_rc lock_version(struct locking *l, int64_t seq, struct kl_err *er
         at.batch = kl__writer_shard(r->writer, l->scope.shard)->batch;
         enum kl_rc rc = kl_batch_get(at.batch, KL_CF_ROW, kl_key_view(&key), &bytes, err);
         if (rc != KL_E_NOT_FOUND) {
-            return rc == KL_OK ? lock_stored_row(l, kl_buf_view(&bytes), seq, err) : rc;
+            KL_TRY(rc);
+            return lock_stored_row(l, kl_buf_view(&bytes), seq, err);
         }
     }
 

@@ -51,7 +51,8 @@ static enum kl_rc stage_content(struct kl__dml *d, const struct kl_file_column_r
         }
     }
     kl_engine_file_close(d->writer->engine, &from);
-    return rc == KL_OK ? kl_staged_end(to, d->err) : rc;
+    KL_TRY(rc);
+    return kl_staged_end(to, d->err);
 }
 
 static void free_staged(struct kl_staged **s) { kl_staged_free(*s); }

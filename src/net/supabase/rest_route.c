@@ -145,7 +145,10 @@ static void respond(struct kl_net__request *r) {
     struct rest *state = r->state;
     struct kl_exec *x = &r->exec;
     struct kl_rest_response response;
-    enum kl_rc rc = x->rc != KL_OK ? x->rc : kl_rest_finish(&state->translation, &response, &x->err);
+    enum kl_rc rc = x->rc;
+    if (rc == KL_OK) {
+        rc = kl_rest_finish(&state->translation, &response, &x->err);
+    }
     if (rc == KL_E_NOT_LEADER && !r->forwarded) {
         kl_net__forward(r);
     } else if (rc != KL_OK) {

@@ -96,7 +96,8 @@ enum kl_rc kl__run_acquire_open(struct kl__run *r) {
     if (rc != KL_OK && rc != KL_E_OVERLOADED && !kl__commit_needs_search(r, rc)) {
         x->transaction_id = KL_SLICE_NONE;
     }
-    return rc == KL_OK ? kl__settings_restore(r) : rc;
+    KL_TRY(rc);
+    return kl__settings_restore(r);
 }
 
 void kl__run_end_open(struct kl__run *r) {

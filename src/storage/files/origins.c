@@ -53,7 +53,8 @@ enum kl_rc kl__database_id_assign(struct kl_batch *batch, uint64_t *ret, struct 
     kl_auto_buf value = {0};
     enum kl_rc rc = kl_batch_get(batch, KL_CF_META, key, &value, err);
     if (rc != KL_E_NOT_FOUND) {
-        return rc == KL_OK ? decode_id(kl_buf_view(&value), ret, err) : rc;
+        KL_TRY(rc);
+        return decode_id(kl_buf_view(&value), ret, err);
     }
     *ret = kl_random_u64() | 1;
     kl_buf_u8(&value, VERSION);
@@ -82,7 +83,8 @@ enum kl_rc kl__fate_put(struct kl_batch *batch, enum kl__fate fate, struct kl_er
     kl_auto_buf old = {0};
     enum kl_rc rc = kl_batch_get(batch, KL_CF_META, key, &old, err);
     if (rc != KL_E_NOT_FOUND) {
-        return rc == KL_OK ? check_fate(kl_buf_view(&old), fate, err) : rc;
+        KL_TRY(rc);
+        return check_fate(kl_buf_view(&old), fate, err);
     }
     kl_batch_put(batch, KL_CF_META, key, kl_slice((char[]){VERSION, (char)fate}, 2));
     return KL_OK;

@@ -191,7 +191,8 @@ static enum kl_rc run_in_groups(
         struct kl__task local = {.engine = e, .input = kl_buf_view(&input)};
         enum kl_rc rc = run_task(&local, err);
         kl_auto_buf result = local.result;
-        return rc == KL_OK ? collect(q.ctx, 0, kl_buf_view(&result), err) : rc;
+        KL_TRY(rc);
+        return collect(q.ctx, 0, kl_buf_view(&result), err);
     }
 
     KL_TRY(kl__fence_shard(e, KL_SHARD_META, NULL, NULL, err));

@@ -182,7 +182,8 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
         KL__ACTIVITY(KL__WRITING_TO_STORE);
         enum kl_rc rc = kl_commit_log_commit(e->log, commits, n, err);
         after_commit(e, commits, n, rc == KL_OK);
-        return rc == KL_OK ? kl__shard_map_update(e, commits, n, err) : rc;
+        KL_TRY(rc);
+        return kl__shard_map_update(e, commits, n, err);
     }
 
     /* While this node leads, it announces a commit only after kl_raft_applied, so no follower shows a row earlier. */

@@ -361,7 +361,8 @@ enum kl_rc kl_pg__parse_collecting(
     pg_query_free_protobuf_parse_result(result);
     kl_pg__quoted_deinit(&quoted);
     free(copy);
-    return rc == KL_OK ? mark_role_tests(text, uses, ret, err) : rc;
+    KL_TRY(rc);
+    return mark_role_tests(text, uses, ret, err);
 }
 
 enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err) {
