@@ -131,7 +131,7 @@ static enum kl_rc bind_steps(struct binding *b, struct kl_slice sql, bool is_fir
         .session = &b->session,
         .http_options = true,
         .executor = KL_EXECUTOR_NATIVE,
-        .cte_results = results,
+        .cte_results = n_steps > 0 ? results : NULL,
         .inferred = is_first ? b->types : NULL,
         .budget = &b->budget};
     enum kl_rc rc = KL_OK;
@@ -159,48 +159,65 @@ static enum kl_rc bind_steps(struct binding *b, struct kl_slice sql, bool is_fir
     return rc;
 }
 
-/* Returns true if a parameter may occur several times in the statement. */
-static bool repeats_parameter(struct kl_slice sql) {
+/* The parameters of a statement that need special treatment. */
+struct parameter_uses {
+    bool repeats;   /* one of them may occur several times */
+    uint64_t as_of; /* the number of the one that follows AS OF, or 0 */
+};
+
+/* Finds those parameters with the lexer. */
+static struct parameter_uses scan_parameters(struct kl_slice sql) {
+    struct parameter_uses uses = {0};
     struct kl_lexer lexer;
     struct kl_tok tok;
     uint64_t highest = 0, n;
+    bool follows_of = false;
     kl_sql__scan_init(&lexer, sql);
     for (kl_sql__scan(&lexer, &tok); tok.kind != KL_TOK_END && tok.kind != KL_TOK_BAD; kl_sql__scan(&lexer, &tok)) {
         if (tok.kind == KL_TOK_PARAM && kl_parse_u64(kl_slice_from(tok.text, 1), &n)) {
-            if (n <= highest) {
-                return true;
-            }
-            highest = n;
+            uses.repeats |= n <= highest;
+            uses.as_of = follows_of ? n : uses.as_of;
+            highest = KL_MAX(highest, n);
         }
+        follows_of = kl_slice_ieq_str(tok.text, "of");
     }
-    return false;
+    return uses;
 }
 
-/* Binds a statement with the same placeholders as request/describe.c. A command reads its parameters during parsing.
- * In any other statement, each gets the type of its first use. Only if it has another use can that type be wrong, so
- * only then is the statement bound again with typed values, which doubles the time. */
+/* Gives each parameter a NULL of the type that is known so far. An array and the time of AS OF must have a value. */
+static void set_placeholders(struct binding *b, uint64_t as_of) {
+    for (size_t i = 0; i < b->n_params; i++) {
+        if (i + 1 == as_of) {
+            b->vals[i] = kl_pg_untyped_text(KL_TYPE(TEXT), KL_S("2000-01-01"));
+        } else if (kl_pg_is_array(b->types[i])) {
+            b->vals[i] = kl_pg_untyped_text(b->types[i], kl_slice_str(kl_sql_placeholder_array));
+        } else {
+            b->vals[i] = kl_pg_null(b->types[i]);
+        }
+    }
+}
+
+/* Binds a statement, and infers the type of each parameter from its first use. */
 static enum kl_rc bind_statement(struct binding *b, struct kl_slice sql, struct kl_err *err) {
-    if (kl_sql_is_command(sql)) {
+    const struct parameter_uses uses = scan_parameters(sql);
+    set_placeholders(b, uses.as_of);
+    enum kl_rc rc = bind_steps(b, sql, true, err);
+
+    /* Most commands read their parameters during parsing. This string is valid as a name, a number and JSON. */
+    if (rc != KL_OK && b->n_params > 0 && kl_sql_is_command(sql)) {
         for (size_t i = 0; i < b->n_params; i++) {
             b->vals[i] = kl_pg_untyped_text(KL_TYPE(TEXT), KL_S("1"));
         }
+        kl_err_clear(err);
         return bind_steps(b, sql, true, err);
     }
 
-    for (size_t i = 0; i < b->n_params; i++) {
-        b->vals[i] = kl_pg_null(b->types[i]);
+    /* A type can only be wrong for another use of its parameter, so other statements save the time of this pass. */
+    if (rc == KL_OK && uses.repeats) {
+        set_placeholders(b, uses.as_of);
+        return bind_steps(b, sql, false, err);
     }
-    KL_TRY(bind_steps(b, sql, true, err));
-    if (!repeats_parameter(sql)) {
-        return KL_OK;
-    }
-    for (size_t i = 0; i < b->n_params; i++) {
-        b->vals[i] = kl_pg_null(b->types[i]);
-        if (kl_pg_is_array(b->types[i])) {
-            b->vals[i] = kl_pg_untyped_text(b->types[i], kl_slice_str(kl_sql_placeholder_array));
-        }
-    }
-    return bind_steps(b, sql, false, err);
+    return rc;
 }
 
 /* Copies an SQL string with NULL instead of each FILE('name'), which a request replaces before it is bound. */

@@ -91,9 +91,9 @@ async function randomChange(random: Random, root: Client, fresh: string): Promis
   ]);
 }
 
-for (const template of ['team-chat', 'assistant-python']) {
+for (const [index, template] of ['team-chat', 'assistant-python'].entries()) {
   test(`no random migration of ${template} breaks an older request`, async (t) => {
-    const random = seeded(template);
+    const random = seeded(template, index + 1);
     const p = await setup(t, readTemplate(template));
     const user = await p.server.createUser('00000000-0000-4000-8000-000000000001');
     const definitions = () => p.root.rows('SELECT definition FROM kalam_definitions() ORDER BY step');
@@ -105,7 +105,7 @@ for (const template of ['team-chat', 'assistant-python']) {
     }
 
     const counts = { applied: 0, breaking: 0, invalid: 0 };
-    for (let i = 1; i <= scaled(quick ? 6 : 25); i++) {
+    for (let i = 1; i <= scaled(quick ? 10 : 25); i++) {
       const change = await randomChange(random, p.root, `fresh${i}`);
       const path = `migrations/${9e15 + i}_random.sql`;
       const before = await definitions();
@@ -129,7 +129,7 @@ for (const template of ['team-chat', 'assistant-python']) {
       }
     }
     t.diagnostic(`${expected.size} requests, ${JSON.stringify(counts)}`);
-    assert.ok(counts.applied > 0 && (quick || counts.breaking > 0));
+    assert.ok(counts.applied > 0 && counts.breaking > 0);
   });
 }
 

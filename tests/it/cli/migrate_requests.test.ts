@@ -28,6 +28,9 @@ ALLOW STATEMENT app.upload WITH (TRANSACTION) AS 'SELECT 1',
   $$WITH added AS (INSERT INTO log (id, photo) VALUES ($1, FILE('photo')) RETURNING id) SELECT id FROM added$$;
 ALLOW STATEMENT app.everything AS 'SELECT * FROM rooms, log';
 ALLOW STATEMENT app.twice AS 'SELECT 1 FROM messages WHERE id = $1 OR serial = $1';
+CREATE USER TABLE app.devices (id UUID PRIMARY KEY, name TEXT) WITH (HISTORY = '1 day');
+ALLOW STATEMENT app.device AS 'SUBSCRIBE TO devices WHERE id = $1';
+ALLOW STATEMENT app.past AS 'SELECT name FROM devices WHERE id = $1 AS OF $2';
 ALLOW STATEMENT app.invalid AS 'SELECT missing FROM rooms';`;
 
 async function setup(t: TestContext, existing?: Server) {
@@ -73,6 +76,7 @@ test('a file that breaks a listed request is rolled back', async (t) => {
     ['ALTER TABLE app.log DROP rank', /app.everything: the result has lost the column "rank"/],
     ['ALTER TABLE app.log ALTER rank TYPE TEXT', /app.ranked: parameter \$1 has changed from INT\w* to TEXT/],
     ['ALTER TABLE app.messages ALTER serial TYPE UUID USING NULL', /app.twice/],
+    ['ALTER TABLE app.devices DROP name', /app.device: .*lost[^]*app.past: .*"name"/],
     ['ALTER TABLE app.log ADD size INT NOT NULL', /app.upload: it inserts no value for app.log.size/],
     ['DROP ALLOWED STATEMENT app.upload', /app.upload: the entry was dropped/],
     [
@@ -210,4 +214,8 @@ test('--check binds the entries of the files, and notices replaced tables and co
     'column app.kept.b was replaced by another column',
   ]);
   await p.run('kalam migrate --check --allow-breaking 3_unsafe.sql');
+
+  // A development database has no older clients.
+  p.write('kalam.toml', '');
+  await p.run('kalam dev --test </dev/null');
 });
