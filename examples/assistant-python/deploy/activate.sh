@@ -1,9 +1,34 @@
 #!/bin/sh
 # Activates the release that contains this file. Run it as root on the server. If the installation, the configuration
-# check or a migration fails, the previous backend and page keep running. release.sh passes on its options.
+# check or a migration fails, the previous backend and page keep running. If the backend or the proxy fails
+# afterward, the previous release is activated again. release.sh passes on its options.
 set -eu
 umask 022
 cd -P "$(dirname "$0")/.."
+current=/opt/assistant/current
+previous=$(readlink -e $current || echo "$PWD")
+
+# Makes a release's backend, page and proxy configuration the active ones. Fails if the proxy or the backend does.
+# Each step checks its status, because `set -e` does not apply in a condition.
+switch_to() {
+    ln -sfn "$1" $current &&
+        install -m 644 "$1/deploy/assistant.service" /etc/systemd/system/ &&
+        install -m 644 "$1/deploy/Caddyfile" /etc/caddy/ &&
+        systemctl daemon-reload &&
+        systemctl enable --quiet assistant || return
+    failed=''
+    systemctl reload-or-restart caddy || failed='-u caddy'
+    { systemctl restart assistant && backend_works; } || failed="${failed:+$failed }-u assistant"
+    [ -z "$failed" ]
+}
+
+# A backend can open its port and then crash, so the same process must still be running a few seconds later.
+backend_works() {
+    curl -s -o /dev/null -m 5 --retry 30 --retry-delay 1 --retry-connrefused http://127.0.0.1:8000/ || return
+    pid=$(systemctl show -p MainPID --value assistant)
+    sleep 5
+    [ "$pid" != 0 ] && [ "$(systemctl show -p MainPID --value assistant)" = "$pid" ]
+}
 
 chmod -R a+rX . # The backend and Caddy run as other users.
 sh deploy/backend.sh install
@@ -40,22 +65,30 @@ for option; do
     *) echo "Unknown option $option" >&2 && exit 2 ;;
     esac
 done
+# The log belongs to the previous release, so that it also has the migrations of earlier attempts to replace it.
+log=$previous/later-migrations.log
+rm -f .migrated # A pipeline hides the status of its first command.
 # shellcheck source=/dev/null disable=SC2086 # the options are meant to be split
-(set -a && . $variables && kalam migrate $options)
+(set -a && . $variables && kalam migrate $options && touch .migrated) | tee -a "$log"
+[ -e .migrated ] || exit 1
 kalam --file deploy/backups.sql
 
-ln -sfn "$PWD" /opt/assistant/current
-install -m 644 deploy/assistant.service /etc/systemd/system/
-install -m 644 deploy/Caddyfile /etc/caddy/
-systemctl daemon-reload
-systemctl enable --quiet assistant
-systemctl restart assistant
-systemctl reload-or-restart caddy
-
-if ! curl -s -o /dev/null --retry 30 --retry-delay 1 --retry-connrefused http://127.0.0.1:8000/; then
-    echo 'The backend did not start. See: journalctl -u assistant' >&2
+if ! switch_to "$PWD"; then
+    echo "The release did not start. See: journalctl ${failed:-}" >&2
+    if [ "$previous" = "$PWD" ]; then
+        echo 'There is no previous release to return to.' >&2
+    elif grep '^breaking .* was applied' "$log" >&2; then
+        echo 'The failed release stays active, because the previous one may not work after a breaking migration.' >&2
+        echo "Release a fix, or return anyway with: sh $previous/deploy/activate.sh" >&2
+    elif switch_to "$previous"; then
+        echo "Returned to $previous. The migrations and the database's configuration were not undone." >&2
+    else
+        echo "Returned to $previous, which did not start either." >&2
+    fi
     exit 1
 fi
+rm -f later-migrations.log # This release works with all migrations so far.
+
 # The previous page needed its statements until now.
 if [ -n "$prune" ]; then
     kalam migrate --prune

@@ -1,0 +1,83 @@
+// Tests the templates' deployment scripts, with stand-ins for the programs of the server.
+import assert from 'node:assert/strict';
+import { realpathSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import type { TestContext } from 'node:test';
+import { createProject } from '../lib/project.js';
+import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
+
+const CURRENT = 'opt/assistant/current';
+
+// A file in the active release selects how it fails. `running` has the names of what the services have loaded.
+const PROGRAMS = {
+  caddy: '',
+  node: '',
+  sleep: '',
+  kalam: '[ "$1" != migrate ] || [ -z "$KALAMDB_URL" ] || PATH=${PATH#*:} kalam "$@"',
+  curl: `[ ! -e $ROOT/${CURRENT}/silent ]`,
+  systemctl: `cd $ROOT; case "$*" in
+    'restart assistant') basename $(readlink ${CURRENT}) >running/backend ;;
+    *caddy) [ ! -e ${CURRENT}/no-proxy ] && tail -n 1 etc/caddy/Caddyfile >running/proxy ;;
+    show*) if [ -e ${CURRENT}/crashes ]; then echo $$; else echo 7; fi ;;
+    esac`,
+};
+
+/** Creates a directory that stands for a server's file system. Without a database, migrations are skipped. */
+async function createMachine(t: TestContext, database?: Server) {
+  const p = createProject(t, {}, { KALAMDB_URL: database?.url ?? '', KALAMDB_TOKEN: database?.rootToken() ?? '' });
+  for (const [name, text] of Object.entries(PROGRAMS)) {
+    p.write(`bin/${name}`, `#!/bin/sh\n${text}\n`);
+  }
+  await p.run(`chmod +x bin/* && mkdir -p etc/kalamdb etc/caddy etc/systemd/system opt/assistant running &&
+    touch etc/kalamdb/server.toml && kalam init --template team-chat app &&
+    sed -i -E "s,/(etc|opt)/,$PWD&,g" app/deploy/activate.sh`);
+
+  const activate = (name: string, status = 0) =>
+    p.run(`ROOT=$PWD PATH=$PWD/bin:$PATH sh opt/assistant/${name}/deploy/activate.sh`, status);
+  async function release(name: string, files: Record<string, string> = {}, status = 0) {
+    const dir = `opt/assistant/${name}`;
+    for (const [path, text] of Object.entries({ 'web/dist/index.html': name, ...files })) {
+      p.write(`${dir}/${path}`, text);
+    }
+    await p.run(`cp -r app/deploy ${dir} && cd ${dir}/deploy && echo '# ${name}' | tee -a Caddyfile assistant.service`);
+    return await activate(name, status);
+  }
+  function assertActive(name: string) {
+    assert.equal(basename(realpathSync(join(p.dir, CURRENT))), name);
+    assert.equal(p.read('running/backend'), `${name}\n`);
+    assert.equal(p.read('running/proxy'), `# ${name}\n`);
+    assert.ok(p.read('etc/systemd/system/assistant.service').endsWith(`# ${name}\n`));
+  }
+  return { p, activate, release, assertActive };
+}
+
+test('the previous release returns if the backend or the proxy fails', async (t) => {
+  const { release, assertActive } = await createMachine(t);
+  assert.match(await release('first', { silent: '' }, 1), /no previous release/);
+  assert.match(await release('second', { silent: '' }, 1), /first, which did not start either/);
+  await release('good');
+  for (const [failure, unit] of Object.entries({ silent: 'assistant', crashes: 'assistant', 'no-proxy': 'caddy' })) {
+    const output = await release(failure, { [failure]: '' }, 1);
+    assert.match(output, new RegExp(`journalctl -u ${unit}\nReturned to .*/good\\. `));
+    assertActive('good');
+  }
+});
+
+test('a failed release stays active after a breaking migration, even that of an earlier attempt', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const { activate, release, assertActive } = await createMachine(t, server);
+  const start = { 'migrations/1_start.sql': 'CREATE TABLE notes (id INT PRIMARY KEY, body TEXT);' };
+  const drop = { ...start, 'migrations/2_drop.sql': '-- kalam: allow-breaking\nALTER TABLE notes DROP body;' };
+  await release('one', start);
+  await release('invalid', { ...drop, 'migrations/3_invalid.sql': 'SELECT missing;' }, 1);
+  assertActive('one');
+  assert.match(await release('two', { ...drop, silent: '' }, 1), /2_drop.* was applied.*\n.* stays active/);
+  assertActive('two');
+
+  // A release that has started after the breaking migration is safe to return to.
+  await activate('one');
+  await release('three', { ...drop, 'migrations/3_add.sql': 'ALTER TABLE notes ADD title TEXT;', silent: '' }, 1);
+  assertActive('one');
+});
