@@ -236,9 +236,10 @@ bool kl_migrate__check(struct kl_cli *cli, const struct kl_project *project) {
     struct kl_local_server server = {0};
     json_auto_t *development = NULL;
     struct kl_err err = {0};
+    const bool has_equal_settings = kl_migrate__check_settings(cli, project);
     bool ok = (!needs_list(project) || kl_project__ok(cli, kl_request_list_init(&list, project, &err), &err)) &&
               read_development(cli, &development) && kl_local_server_start(&server, cli, project, NULL) &&
               check_server(cli, project, &server, &list, development);
     kl_local_server_stop(&server);
-    return ok;
+    return ok && has_equal_settings;
 }

@@ -100,16 +100,20 @@ static enum kl_rc set_query_files(struct kl_project *p, const struct kl_toml *va
 static enum kl_rc visit_key(void *ctx, const char *path, const struct kl_toml *value) {
     struct loader *l = ctx;
     struct kl_project *p = l->project;
-    const char *setting = after_prefix(path, "server.");
+    const char *shared = after_prefix(path, "server.");
+    const char *setting = shared != NULL ? shared : after_prefix(path, "dev.server.");
     if (value->type == KL_TOML_TABLE) {
         return KL_OK;
     }
-    if (strcmp(path, "server.security.user_statements") == 0 && value->type == KL_TOML_STRING) {
+    if (setting != NULL && strcmp(setting, "security.user_statements") == 0 && value->type == KL_TOML_STRING) {
         free(p->user_statements);
         p->user_statements = kl_xprintf("%.*s", KL_FMT(value->text));
     }
     if (setting != NULL && value->type != KL_TOML_FLOAT && value->type != KL_TOML_TABLES) {
         put_setting(&p->server, setting, value);
+        if (shared != NULL) {
+            put_setting(&p->shared, setting, value);
+        }
     } else if (strcmp(path, "queries.allowed") == 0 && value->type == KL_TOML_ARRAY) {
         KL_TRY(set_query_files(p, value, l->err));
     } else if (list_of(p, path) != NULL && value->type == KL_TOML_ARRAY) {
@@ -176,6 +180,7 @@ static void project_deinit(struct kl_project *p) {
     free(p->namespace_id);
     free(p->user_statements);
     kl_buf_deinit(&p->server);
+    kl_buf_deinit(&p->shared);
 }
 
 static bool load(struct kl_cli *cli, const char *dir, struct kl_project *project) {

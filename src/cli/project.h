@@ -25,7 +25,8 @@ struct kl_project {
     char *seed, *app_url;  /* NULL if not set */
     char *namespace_id;    /* the namespace of the page's client, or NULL */
     char *user_statements; /* the value of server.security.user_statements, or NULL */
-    struct kl_buf server;  /* the [server] tables, as a configuration file for the server */
+    struct kl_buf server;  /* the [server] and [dev.server] tables, as a configuration file for the server */
+    struct kl_buf shared;  /* only the [server] tables, whose values production must have too */
 };
 /* Returns true if the project's users can run only listed statements. A project of version 0.1 has only the list. */
 static inline bool kl_project__is_listed(const struct kl_project *project) {
@@ -146,6 +147,11 @@ bool kl_migrate__check(struct kl_cli *cli, const struct kl_project *project);
 json_t *kl_migrate__definitions(struct kl_cli *cli);
 /* Returns false after printing the differences between those definitions and the connected server's, if any. */
 bool kl_migrate__check_drift(struct kl_cli *cli, json_t *development);
+
+/* ---- migrate_settings.c ---- */
+/* Returns false after reporting each setting of [server] that has another value in deploy/server.toml. A project
+ * without that file passes. */
+bool kl_migrate__check_settings(struct kl_cli *cli, const struct kl_project *project);
 
 /* ---- project_allow.c ---- */
 #define KL_ALLOW_FILE "migrations/allowed.sql"

@@ -81,3 +81,40 @@ test('a failed release stays active after a breaking migration, even that of an 
   await release('three', { ...drop, 'migrations/3_add.sql': 'ALTER TABLE notes ADD title TEXT;', silent: '' }, 1);
   assertActive('one');
 });
+
+test('the check names the settings that differ in production, without their values', async (t) => {
+  const secret = 'a-secret-that-has-more-than-32-characters';
+  const p = createProject(t, {
+    'migrations/1_start.sql': 'CREATE TABLE notes (id INT PRIMARY KEY);',
+    'kalam.toml': `[server.auth]
+      allow_anonymous = true
+      session_days = 90
+      jwt_secret = "${secret}"
+      allow_signup = false
+      [server]
+      security.cors.allowed_origins = ["https://a.example.org", "https://b.example.org"]
+      logging.slow_statement_ms = 1_234
+      [dev.server.auth]
+      confirm_email = false`,
+    'deploy/server.toml': `storage.data_path = "/dev/null/production"
+      authentication.session_days = 30
+      logging.slow_query_threshold_ms = 1234
+      security.cors.allowed_origins = ['https://a.example.org', 'https://b.example.org']`,
+  });
+  const output = await p.run('kalam migrate --check', 1);
+  assert.deepEqual(output.match(/kalam.toml:.*/g), [
+    'kalam.toml:2: setting auth.allow_anonymous is missing from deploy/server.toml',
+    'kalam.toml:3: setting auth.session_days has another value in deploy/server.toml',
+    'kalam.toml:4: setting auth.jwt_secret is missing from deploy/server.toml',
+  ]);
+  assert.ok(!output.includes(secret));
+
+  // Both kinds of table configure the local server.
+  p.write('kalam.toml', 'server.auth.session_days = 30\ndev.server.auth.allow_anonymous = true');
+  p.write(
+    'migrations/2_settings.sql',
+    `SELECT 1 / (count(*) / 2) FROM system.settings
+    WHERE name || '=' || value IN ('auth.session_days=30', 'auth.allow_anonymous=true');`,
+  );
+  await p.run('kalam migrate --check');
+});
