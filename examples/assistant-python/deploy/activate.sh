@@ -73,6 +73,13 @@ rm -f .migrated # A pipeline hides the status of its first command.
 [ -e .migrated ] || exit 1
 kalam --file deploy/backups.sql
 
+# An open page loads its lazy components from the active release, which therefore also gets the hashed assets of the
+# previous ones. An archive has only a release's own assets, so that old ones do not accumulate.
+archives=/opt/assistant/assets
+mkdir -p $archives web/dist/assets
+[ -e assets.tar ] || tar cf assets.tar -C web/dist assets
+find $archives -name '*.tar' -print0 | xargs -0 -r -n 1 tar x --skip-old-files -C web/dist -f
+
 if ! switch_to "$PWD"; then
     echo "The release did not start. See: journalctl ${failed:-}" >&2
     if [ "$previous" = "$PWD" ]; then
@@ -80,14 +87,23 @@ if ! switch_to "$PWD"; then
     elif grep '^breaking .* was applied' "$log" >&2; then
         echo 'The failed release stays active, because the previous one may not work after a breaking migration.' >&2
         echo "Release a fix, or return anyway with: sh $previous/deploy/activate.sh" >&2
-    elif switch_to "$previous"; then
-        echo "Returned to $previous. The migrations and the database's configuration were not undone." >&2
     else
-        echo "Returned to $previous, which did not start either." >&2
+        # A page may have been opened since the switch. Failing to serve it must not prevent the return.
+        tar xf assets.tar --skip-old-files -C "$previous/web/dist" || true
+        if switch_to "$previous"; then
+            echo "Returned to $previous. The migrations and the database's configuration were not undone." >&2
+        else
+            echo "Returned to $previous, which did not start either." >&2
+        fi
     fi
     exit 1
 fi
 rm -f later-migrations.log # This release works with all migrations so far.
+
+# Keep the assets of the last five releases that have worked.
+cp assets.tar "$archives/$(basename "$PWD").tar"
+# shellcheck disable=SC2012 # the names are timestamps
+ls -t $archives/*.tar | tail -n +6 | xargs rm -f
 
 # The previous page needed its statements until now.
 if [ -n "$prune" ]; then

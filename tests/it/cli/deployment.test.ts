@@ -118,3 +118,19 @@ test('the check names the settings that differ in production, without their valu
   );
   await p.run('kalam migrate --check');
 });
+
+test('a release serves the assets of the five working releases before it', async (t) => {
+  const { p, release } = await createMachine(t);
+  const assets = (name: string) => ({ [`web/dist/assets/${name}.js`]: '', 'web/dist/assets/unhashed': name });
+  const served = async () => (await p.run(`cd ${CURRENT}/web/dist/assets && echo *.js`)).trim();
+  for (const name of 'abcdef') {
+    await release(name, assets(name));
+  }
+  await release('x', { ...assets('x'), silent: '' }, 1);
+  assert.equal(await served(), 'a.js b.js c.js d.js e.js f.js x.js');
+
+  await p.run('rm -r opt/assistant/[a-e]');
+  await release('g', assets('g'));
+  assert.equal(await served(), 'b.js c.js d.js e.js f.js g.js');
+  assert.equal(p.read(`${CURRENT}/web/dist/assets/unhashed`), 'g');
+});
