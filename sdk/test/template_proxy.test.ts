@@ -11,7 +11,7 @@ const read = (path: string) => readFileSync(join(import.meta.dirname, '../../exa
 test('Vite and Caddy forward the same paths, including downloads and MCP', () => {
   const proxy: Record<string, string | { target: string }> = runInNewContext(
     read('web/vite.config.ts').replace(/^import .*|^export default/gm, ''),
-    { defineConfig: (config: object) => config, react() {}, process: { env: {} } },
+    { defineConfig: (config: object) => config, react() {}, contentSecurityPolicy() {}, process: { env: {} } },
   ).server.proxy;
   const vite = Object.entries(proxy).map(([path, to]) => [path, new URL(typeof to === 'string' ? to : to.target).port]);
   const handlers = read('deploy/Caddyfile').matchAll(/handle (\S+) \{\s*reverse_proxy \S+:(\d+)/g);

@@ -273,6 +273,25 @@ async function passesStaticChecks(_t: TestContext, language: string) {
   }
 }
 
+/** Checks that the page can show the preview of an image, but cannot use inline code or another origin. */
+async function assertPolicy(page: Page, site: string) {
+  await page.goto(site);
+  await page.getByLabel('Email').waitFor({ timeout: WAIT_MS });
+  await page.evaluate(`(async () => {
+    window.blocked = [];
+    addEventListener('securitypolicyviolation', (event) => blocked.push(event.effectiveDirective));
+    const svg = new Blob(['<svg xmlns="http://www.w3.org/2000/svg" width="1" height="1"/>'], { type: 'image/svg+xml' });
+    await Object.assign(new Image(), { src: URL.createObjectURL(svg) }).decode();
+    for (const tag of ['script', 'style']) {
+      document.head.append(Object.assign(document.createElement(tag), { textContent: '/* inline */' }));
+    }
+    await fetch('https://example.org/').catch(() => {});
+  })()`);
+  const expected = ['connect-src', 'script-src-elem', 'style-src-elem'];
+  await eventually(async () => assert.deepEqual(await page.evaluate('blocked.sort()'), expected), WAIT_MS);
+  await page.close();
+}
+
 async function worksInChromium(t: TestContext, language: string) {
   const project = await createProject(language);
   const model = await startModel();
@@ -310,6 +329,7 @@ async function worksInChromium(t: TestContext, language: string) {
     serveWithCaddy(t, project, port, server, env.BACKEND_PORT);
   }
   await eventually(() => fetch(site), WAIT_MS);
+  await assertPolicy(await browser.newPage(), site);
 
   const page = await browser.newPage({ viewport: { width: 1120, height: 660 } });
   const errors: Error[] = [];

@@ -27,7 +27,7 @@ endfunction()
 add_files("assistant-python;assistant-typescript;team-chat" assistant-python
     .dockerignore .gitignore deploy/Caddyfile deploy/Dockerfile deploy/activate.sh deploy/assistant.service
     deploy/backups.sql deploy/compose.yml deploy/release.sh deploy/server.toml web/src/Account.tsx web/src/base.css
-    web/src/ui.tsx web/tsconfig.json web/vite.config.ts)
+    web/src/ui.tsx web/policy.ts web/tsconfig.json web/vite.config.ts)
 add_files("assistant-python;assistant-typescript" assistant-python
     .env.example README.md migrations/0001_start.sql screenshot.png web/index.html web/package.json seed.sql
     web/src/Conversation.tsx web/src/Reply.tsx web/src/chat.ts web/src/parts.ts
