@@ -62,6 +62,7 @@ async function createProject(language: string): Promise<string> {
   symlinkSync(join(root, 'build/deps/clients/assistant-web/node_modules'), join(project, 'node_modules'));
   await buildPackages(join(project, 'web/node_modules/@kalamdb'));
   symlinkSync(join(root, 'node_modules/@types'), join(project, 'web/node_modules/@types'));
+  symlinkSync(join(root, 'node_modules/esbuild'), join(project, 'web/node_modules/esbuild'));
   symlinkSync(join(project, 'web/node_modules'), join(project, 'backend/node_modules'));
   return project;
 }
@@ -270,6 +271,9 @@ async function passesStaticChecks(_t: TestContext, language: string) {
     await python(['-m', 'mypy', backend]);
   } else {
     build(backend);
+    // The bundle loads its packages before it checks the environment.
+    const started = spawnSync('sh', ['deploy/backend.sh', 'start'], { cwd: project, env, encoding: 'utf8' });
+    assert.match(started.stderr, /^Error: set KALAMDB_URL/m);
   }
 }
 

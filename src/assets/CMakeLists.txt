@@ -34,7 +34,7 @@ add_files("assistant-python;assistant-typescript" assistant-python
     web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/icons.tsx
     web/src/main.tsx web/src/queries.ts web/src/style.css migrations/allowed.sql)
 add_files("assistant-typescript;team-chat" assistant-typescript
-    backend/provider.ts backend/package.json backend/tsconfig.json deploy/backend.sh)
+    backend/bundle.mjs backend/provider.ts backend/package.json backend/tsconfig.json deploy/backend.sh)
 add_files(assistant-python assistant-python
     backend/database.py backend/prompt.py backend/protocol.py backend/provider.py backend/scripted.py backend/search.py
     backend/tools.py backend/main.py backend/models.py backend/requirements.txt deploy/backend.sh kalam.toml

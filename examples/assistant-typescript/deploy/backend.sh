@@ -24,5 +24,5 @@ install_node() {
 case $1 in
 build) cd backend && npm install --no-audit --no-fund && npm run build ;; # on your computer
 install) install_node ;;                                                 # on the server, once for each release
-start) exec node backend/dist/main.cjs ;;
+start) cd backend && exec node dist/main.mjs ;;                          # as in development
 esac

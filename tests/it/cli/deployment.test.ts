@@ -1,7 +1,7 @@
 // Tests the templates' deployment scripts, with stand-ins for the programs of the server.
 import assert from 'node:assert/strict';
 import { realpathSync } from 'node:fs';
-import { basename, join } from 'node:path';
+import { basename, join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
 import { createProject } from '../lib/project.js';
 import { Server } from '../lib/server.js';
@@ -133,4 +133,34 @@ test('a release serves the assets of the five working releases before it', async
   await release('g', assets('g'));
   assert.equal(await served(), 'b.js c.js d.js e.js f.js g.js');
   assert.equal(p.read(`${CURRENT}/web/dist/assets/unhashed`), 'g');
+});
+
+test('a released backend is an ES module that finds its files as in development', async (t) => {
+  const p = createProject(t);
+  await p.run('kalam init --template team-chat app');
+  const files = {
+    'main.ts': `import { readFile } from 'node:fs/promises';
+      import { texts } from './topics/faq';
+      import legacy from './legacy.cjs';
+      console.log(await readFile('prompt.md', 'utf8'), ...texts, legacy);`,
+    'topics/faq.ts': `import { readFileSync } from 'node:fs';
+      const { dirname, url } = import.meta;
+      const paths: (URL | string)[] = [new URL('./faq.md', url), dirname + '/faq.md'];
+      export const texts = paths.map((path) => readFileSync(path, 'utf8'));`,
+    'legacy.cjs': "module.exports = require('node:path').basename('/a/legacy');",
+    'prompt.md': 'prompt',
+    'topics/faq.md': 'faq',
+  };
+  for (const [path, text] of Object.entries(files)) {
+    p.write(`app/backend/${path}`, text);
+  }
+  // The stand-ins skip the installation, the page, the type check and the check of the migrations.
+  p.write('bin/npm', '#!/bin/sh\n[ "$1" = install ] || [ ! -e bundle.mjs ] || node bundle.mjs');
+  p.write('bin/kalam', '#!/bin/sh');
+  assert.match(p.read('app/backend/package.json'), /"build": "tsc && node bundle.mjs"/);
+  await p.run(`chmod +x bin/* && PATH=$PWD/bin:$PATH && mkdir release app/web/dist && cd app &&
+    ln -s ${resolve(import.meta.dirname, '../../../node_modules')} backend/node_modules &&
+    sed -i s/example.com/example.org/ deploy/* && sh deploy/release.sh &&
+    cd .. && tar xf app/release.tar.gz -C release && rm -r app`);
+  assert.equal(await p.run('cd release && sh deploy/backend.sh start'), 'prompt faq faq legacy\n');
 });
