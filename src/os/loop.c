@@ -25,12 +25,20 @@
 #include <unistd.h>
 #include <uv.h>
 
+/* An entry in the binary heap of delayed tasks. */
+struct heap_entry {
+    int64_t due_ms;
+    uint64_t number; /* orders the tasks with one due time as they were posted */
+    struct kl_delayed *delayed;
+};
+
 struct kl_loop {
     uv_loop_t uv;            /* used only on the loop's thread */
     int wake_fd;             /* eventfd that wakes the loop; any thread may write to it */
     uv_poll_t poll;          /* polls wake_fd; loop thread only */
     uv_timer_t timer;        /* active while there are delayed tasks; loop thread only */
-    struct kl_task *delayed; /* delayed tasks, sorted by due time; loop thread only */
+    struct heap_entry *heap; /* delayed tasks, with the earliest at the root; loop thread only, like the next line */
+    size_t n_delayed, cap_delayed, n_ever_delayed;
     struct kl_mailbox box;
     unsigned index; /* never changes after kl_loop_new */
     _Atomic bool stopping;
@@ -71,44 +79,73 @@ static void wake(void *ctx) {
     eventfd_write(l->wake_fd, 1);
 }
 
-static struct kl_delayed *first_delayed(struct kl_loop *l) {
-    return l->delayed ? KL_CONTAINER_OF(l->delayed, struct kl_delayed, task) : NULL;
+/* ---- delayed tasks ---- */
+
+static bool is_earlier(const struct heap_entry *a, const struct heap_entry *b) {
+    return a->due_ms != b->due_ms ? a->due_ms < b->due_ms : a->number < b->number;
+}
+
+/* A delayed task is in no list, so its link holds its position in the heap. */
+static void put_entry(struct kl_loop *l, size_t i, struct heap_entry e) {
+    l->heap[i] = e;
+    e.delayed->task.next = (struct kl_task *)(uintptr_t)i;
+}
+
+/* Stores an entry at the vacant position i, or wherever above or below it the heap's order requires. */
+static void sift(struct kl_loop *l, size_t i, struct heap_entry e) {
+    while (i > 0 && is_earlier(&e, &l->heap[(i - 1) / 2])) {
+        put_entry(l, i, l->heap[(i - 1) / 2]);
+        i = (i - 1) / 2;
+    }
+    for (size_t child; (child = 2 * i + 1) < l->n_delayed; i = child) {
+        if (child + 1 < l->n_delayed && is_earlier(&l->heap[child + 1], &l->heap[child])) {
+            child++;
+        }
+        if (!is_earlier(&l->heap[child], &e)) {
+            break;
+        }
+        put_entry(l, i, l->heap[child]);
+    }
+    put_entry(l, i, e);
+}
+
+static void remove_entry(struct kl_loop *l, size_t i) {
+    l->heap[i].delayed->task.next = NULL;
+    if (i < --l->n_delayed) {
+        sift(l, i, l->heap[l->n_delayed]);
+    }
 }
 
 static void on_timer(uv_timer_t *timer) {
     struct kl_loop *l = timer->data;
-    struct kl_delayed *d;
-    while ((d = first_delayed(l)) && d->due_ms <= (int64_t)uv_now(&l->uv)) {
-        l->delayed = d->task.next; /* unlink first, because running the task may free or repost it */
+    while (l->n_delayed > 0 && l->heap[0].due_ms <= (int64_t)uv_now(&l->uv)) {
+        struct kl_delayed *d = l->heap[0].delayed;
+        remove_entry(l, 0); /* first, because running the task may free or repost it */
         d->task.run(&d->task);
     }
-    if (d) {
-        uv_timer_start(timer, on_timer, (uint64_t)d->due_ms - uv_now(&l->uv), 0);
+    if (l->n_delayed > 0) {
+        uv_timer_start(timer, on_timer, (uint64_t)l->heap[0].due_ms - uv_now(&l->uv), 0);
     }
 }
 
 void kl_loop_post_later(struct kl_loop *l, struct kl_delayed *d, int64_t delay_ms) {
-    struct kl_task **at = &l->delayed;
     d->due_ms = (int64_t)uv_now(&l->uv) + delay_ms;
-    while (*at && KL_CONTAINER_OF(*at, struct kl_delayed, task)->due_ms <= d->due_ms) {
-        at = &(*at)->next;
-    }
-    d->task.next = *at;
-    *at = &d->task;
-    if (l->delayed == &d->task) {
+    KL_GROW(l->heap, l->cap_delayed, l->n_delayed + 1);
+    const size_t last = l->n_delayed++;
+    sift(l, last, (struct heap_entry){d->due_ms, l->n_ever_delayed++, d});
+    if (l->heap[0].delayed == d) {
         uv_timer_start(&l->timer, on_timer, (uint64_t)delay_ms, 0);
     }
 }
 
 void kl_loop_cancel(struct kl_loop *l, struct kl_delayed *d) {
-    struct kl_task **at = &l->delayed;
-    while (*at && *at != &d->task) {
-        at = &(*at)->next;
-    }
-    if (*at) {
-        *at = d->task.next;
+    const size_t i = (uintptr_t)d->task.next; /* meaningless unless the task is in the heap */
+    if (i < l->n_delayed && l->heap[i].delayed == d) {
+        remove_entry(l, i);
     }
 }
+
+/* ---- life cycle and posting ---- */
 
 struct kl_loop *kl_loop_new(unsigned index) {
     struct kl_loop *l = kl_xcalloc(1, sizeof *l);
@@ -158,6 +195,7 @@ void kl_loop_free(struct kl_loop *l) {
     KL_MUST(uv_loop_close(&l->uv) == 0);
     close(l->wake_fd);
     kl_mailbox_deinit(&l->box);
+    free(l->heap);
     free(l);
 }
 

@@ -335,6 +335,40 @@ static void thread_names_are_truncated(void **state) {
     assert_string_equal(name, "a-name-that-is-");
 }
 
+#define MANY_DELAYED 2000
+static struct kl_delayed many[MANY_DELAYED], after_many;
+static const struct kl_delayed *last_run;
+static size_t n_many_run;
+
+static void run_one_of_many(struct kl_task *t) {
+    const struct kl_delayed *d = KL_CONTAINER_OF(t, struct kl_delayed, task);
+    assert_true((d - many) % 3 != 0);
+    assert_true(last_run == NULL || last_run->due_ms < d->due_ms || (last_run->due_ms == d->due_ms && last_run < d));
+    last_run = d;
+    n_many_run++;
+}
+
+static struct kl_loop *loop_of_many;
+static void stop_after_many(struct kl_task *t) { kl_loop_stop(loop_of_many); }
+
+/* Checks that canceling every third of many delayed tasks leaves the others in order, also if their times are equal. */
+static void many_delayed_tasks(void **state) {
+    struct kl_loop *l = loop_of_many = kl_loop_new(0);
+    for (size_t i = 0; i < MANY_DELAYED; i++) {
+        many[i].task.run = run_one_of_many;
+        kl_loop_post_later(l, &many[i], (int64_t)(i * 7919 % 23));
+    }
+    for (size_t i = 0; i < MANY_DELAYED; i += 3) {
+        kl_loop_cancel(l, &many[i]);
+        kl_loop_cancel(l, &many[i]);
+    }
+    after_many.task.run = stop_after_many;
+    kl_loop_post_later(l, &after_many, 23);
+    kl_loop_run_here(l);
+    assert_int_equal(n_many_run, MANY_DELAYED * 2 / 3);
+    kl_loop_free(l);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup(tasks_run_in_order_on_the_loop, reset),
@@ -351,6 +385,7 @@ int main(void) {
         cmocka_unit_test(failures_to_start),
         cmocka_unit_test(processors_are_counted),
         cmocka_unit_test(thread_names_are_truncated),
+        cmocka_unit_test(many_delayed_tasks),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
