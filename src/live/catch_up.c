@@ -209,7 +209,7 @@ static enum kl_rc bind_again(struct kl_live__sub *s, struct kl_live__query **ret
     if (s->as_len > 0) {
         KL_TRY(kl_engine_act_as(h->live->engine, &session, kl_live__sub_as(s), &arena, err));
     }
-    KL_TRY(kl_live__query_bind_again(h, s->group->query, &session, ret, err));
+    KL_TRY(kl_live__query_bind_again(kl_live__hub_planner(h), s->group->query, &session, ret, err));
     kl_live__query_free(s->next_query);
     s->next_query = NULL;
     return KL_OK;

@@ -134,12 +134,17 @@ struct kl_live__query {
 static inline bool kl_live__query_is_rerun(const struct kl_live__query *q) { return q->plan->live == NULL; }
 /* Returns why the users whom the policies admit cannot share a re-run query's result, or NULL. The caller frees it. */
 char *kl_live__query_sharing_obstacle(const struct kl_live__query *q);
-/* Binds `sql` on the hub's event loop. The caller owns *ret. Unless `options` is NULL, it receives the values of the
+/* What binding needs. The cache belongs to the calling thread. */
+struct kl_live__planner {
+    struct kl_engine *engine;
+    struct kl_plan_cache *cache;
+};
+/* Binds `sql`. The caller owns *ret. Unless `options` is NULL, it receives the values of the
  * OPTIONS (...) clause. */
-enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *session, struct kl_slice sql,
+enum kl_rc kl_live__query_bind(struct kl_live__planner p, const struct kl_session *session, struct kl_slice sql,
     const struct kl_params *params, struct kl_live__query **ret, struct kl_live_subscribe *options, struct kl_err *err);
 /* Binds the SQL text of `q` to the current catalog. The caller owns the new query in *ret. */
-enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
+enum kl_rc kl_live__query_bind_again(struct kl_live__planner p, const struct kl_live__query *q,
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err);
 struct kl_live__query *kl_live__query_ref(struct kl_live__query *q); /* Adds a reference, and returns `q`. */
 void kl_live__query_free(struct kl_live__query *q);                  /* Releases a reference. Accepts NULL. */
@@ -949,6 +954,11 @@ static inline uint32_t kl_live__now_cs(const struct kl_live *l) {
 static inline int64_t kl_live__sub_batch_size(const struct kl_live__sub *s) {
     int64_t requested = s->options != NULL ? s->options->batch_size : -1;
     return requested > 0 ? requested : s->client->hub->live->options.default_batch_size;
+}
+
+/* Returns the planner of a hub, for use on its loop. */
+static inline struct kl_live__planner kl_live__hub_planner(const struct kl_live__hub *h) {
+    return (struct kl_live__planner){h->live->engine, h->plans};
 }
 
 /* ---- callbacks for the engine (struct kl_engine_listener) ---- */

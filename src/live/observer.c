@@ -101,7 +101,7 @@ enum kl_rc kl_live__observer_bind(
     if (kl_live__query_is_rerun(*query)) {
         const struct kl_session exempt = kl_live__session_of(session.user, KL_ROLE_DBA, true, false, KL_SLICE_NONE);
         struct kl_live__query *filter;
-        KL_TRY(kl_live__query_bind_again(h, *query, &exempt, &filter, err));
+        KL_TRY(kl_live__query_bind_again(kl_live__hub_planner(h), *query, &exempt, &filter, err));
         kl_live__query_free(*query);
         *query = filter;
         filter->omits_policies = true;
@@ -119,7 +119,8 @@ enum kl_rc kl_live__observer_bind(
     kl_name_to_sql(kl_slice_str(t->ns), &sql);
     kl_buf_putc(&sql, '.');
     kl_name_to_sql(kl_slice_str(t->name), &sql);
-    KL_TRY(kl_live__query_bind(h, &session, kl_buf_view(&sql), &(struct kl_params){0}, &s->policies, NULL, err));
+    KL_TRY(kl_live__query_bind(
+        kl_live__hub_planner(h), &session, kl_buf_view(&sql), &(struct kl_params){0}, &s->policies, NULL, err));
     if (policy_plan(s->policies)->table == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "the policies of this table are not supported for changes");
     }

@@ -113,23 +113,23 @@ void kl_live__query_free(struct kl_live__query *q) {
     }
 }
 
-enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *session, struct kl_slice sql,
+enum kl_rc kl_live__query_bind(struct kl_live__planner p, const struct kl_session *session, struct kl_slice sql,
     const struct kl_params *params, struct kl_live__query **ret, struct kl_live_subscribe *options,
     struct kl_err *err) {
     struct kl_arena arena;
     struct kl_bound bound = {0};
-    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(h->live->engine));
+    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(p.engine));
     struct kl_sql_budget budget = {.cpu_ns = KL_SQL_LOOP_ONLY_NS};
-    struct kl_sql_ctx ctx = {.cache = h->plans,
+    struct kl_sql_ctx ctx = {.cache = p.cache,
         .cat = cat,
         .session = session,
         .budget = &budget,
-        .sends_only_selected = kl_user_statements_apply(h->live->engine, session)};
+        .sends_only_selected = kl_user_statements_apply(p.engine, session)};
     kl_arena_init(&arena, BIND_BYTES);
     enum kl_rc rc = kl_sql_bind_live(&ctx, sql, params, &arena, &bound, err);
     kl_cat_release(cat);
     if (rc == KL_OK) {
-        rc = kl__check_plan_not_closed(h->live->engine, bound.plan, err);
+        rc = kl__check_plan_not_closed(p.engine, bound.plan, err);
     }
     if (rc == KL_OK && bound.n_vals > UINT16_MAX) {
         rc = kl_fail(err, KL_E_INVALID_SQL, "subscription query has more than %d constants and parameters", UINT16_MAX);
@@ -171,14 +171,14 @@ static struct kl_slice query_ns(const struct kl_live__query *q) {
     return kl_slice(end_of_values(q) + q->user_len + q->claims_len, q->ns_len);
 }
 
-enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
+enum kl_rc kl_live__query_bind_again(struct kl_live__planner p, const struct kl_live__query *q,
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err) {
     struct kl_session rebind_session = *session;
     rebind_session.ns = q->ns_len > 0 ? query_ns(q) : session->ns;
     rebind_session.time = q->plan->time;
     KL_ASSERT(q->plan->n_values <= q->n_vals);
     const struct kl_params params = {q->vals, q->plan->n_values};
-    KL_TRY(kl_live__query_bind(h, &rebind_session, q->plan->text, &params, ret, NULL, err));
+    KL_TRY(kl_live__query_bind(p, &rebind_session, q->plan->text, &params, ret, NULL, err));
     (*ret)->sends_deltas = q->sends_deltas;
     return KL_OK;
 }

@@ -1,5 +1,5 @@
 /* Maintains the results of re-run queries, such as those with LIMIT, aggregates or joins. Everything here runs on a
- * result loop (rerun.h), except run_query. refresh.c performs a run, and rerun_delivery.c sends its outcome.
+ * result loop (rerun.h), except run_query and its helpers. refresh.c performs a run, and rerun_delivery.c sends its outcome.
  *
  * The query runs again after a commit changes rows that it has read. Its members receive the differences from the
  * previous result. Equal queries share one result on all event loops, even across users if it does not depend on the
@@ -31,6 +31,7 @@
 #include "live/member.h"
 #include "live/memory.h"
 #include "live/refresh.h"
+#include "request/run.h"
 #include "storage/writer/closed_tables.h"
 
 #define NS_PER_MS INT64_C(1000000)
@@ -78,6 +79,12 @@ struct kl_live__rerun {
     size_t wanted_bytes;            /* size with the maintained state, if the budget has rejected that; or 0 */
     size_t next_payer;              /* position of the member that is asked next to pay for wanted_bytes */
     struct kl_live__refresh run;
+    /* If a run has found its plan stale, the query pool binds the query again. It reports an error in run.err. */
+    struct {
+        enum kl_rc rc;
+        bool awaits_reopening;        /* binding has failed only because a restore has closed a table */
+        struct kl_live__query *query; /* counted reference; NULL after an error */
+    } rebinding;
 };
 
 static void schedule_run(struct kl_live__rerun *r);
@@ -463,26 +470,31 @@ static bool can_continue_with(const struct kl_live__rerun *r, const struct kl_li
            kl_live__watches_same_partitions(&r->run.watches, r->run.live, q);
 }
 
-/* Binds the query again after the catalog has changed, and marks it for another run. Ends the members instead if they
- * need other results, or if binding fails. */
+/* Binds the query again after the catalog has changed. Runs in the query pool, because planning can be costly. */
 static void rebind_query(struct kl_live__rerun *r) {
-    struct kl_engine *e = r->run.live->engine;
+    const struct kl__worker *worker = kl_pool_thread_state();
+    const struct kl_live__planner planner = {r->run.live->engine, worker->cache};
     const struct kl_session session = kl_live__query_session(r->query);
-    struct kl_live__query *q = NULL;
-    struct kl_err err;
-    kl_err_clear(&err);
-    kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(e));
-    enum kl_rc rc = kl_live__query_bind_again(r->host->hub, r->query, &session, &q, &err);
+    kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(planner.engine));
+    kl_err_clear(&r->run.err);
+    r->rebinding.rc = kl_live__query_bind_again(planner, r->query, &session, &r->rebinding.query, &r->run.err);
+    r->rebinding.awaits_reopening = kl__awaits_reopening(planner.engine, cat, r->rebinding.rc);
+}
 
-    if (kl__awaits_reopening(e, cat, rc)) {
+/* Installs the query that was bound again, and marks it for another run. Ends the members instead if they need other
+ * results, or if binding has failed. */
+static void handle_stale_plan(struct kl_live__rerun *r) {
+    struct kl_live__query *q = r->rebinding.query;
+    const enum kl_rc rc = r->rebinding.rc;
+    if (r->rebinding.awaits_reopening) {
         r->dirty = true;
         r->due_ns += KL__CLOSED_POLL_MS * NS_PER_MS;
     } else if (r->query->has_viewers && (rc != KL_OK || !q->has_viewers)) {
         end_members(r, KL_LIVE__EXCLUDED, NULL, NULL);
     } else if (rc != KL_OK) {
-        kl_err_prefix(&err, "a table was altered or dropped");
-        err.rc = rc;
-        end_members(r, KL_LIVE__FAILED, rebind_error_code(rc), &err);
+        kl_err_prefix(&r->run.err, "a table was altered or dropped");
+        r->run.err.rc = rc;
+        end_members(r, KL_LIVE__FAILED, rebind_error_code(rc), &r->run.err);
     } else if (!can_continue_with(r, q)) {
         end_members(r, KL_LIVE__OUTDATED, NULL, NULL);
     } else {
@@ -491,7 +503,6 @@ static void rebind_query(struct kl_live__rerun *r) {
         r->dirty = true;
         r->due_ns = 0; /* the stale plan was not executed, so the minimum interval does not apply */
     }
-    kl_live__query_free(q);
 }
 
 /* Handles a run that has produced no result: prepares another attempt if possible, and otherwise reports the error. */
@@ -499,7 +510,7 @@ static void handle_failure(struct kl_live__rerun *r) {
     if (r->run.admits_only && r->run.rc == KL_E_END) {
         start_sharing(r);
     } else if (r->run.rc == KL_E_STALE_PLAN) {
-        rebind_query(r);
+        handle_stale_plan(r);
     } else if (r->query->has_viewers) {
         end_members(r, KL_LIVE__EXCLUDED, NULL, NULL);
     } else if (r->run.rc == KL_E_WRONG_GROUP) {
@@ -553,6 +564,9 @@ static size_t run_query(struct kl_live__turn *t) {
     const int64_t start_ns = kl_clock_cpu_ns();
     kl_live__refresh(&r->run);
     r->cost_ns = kl_clock_cpu_ns() - start_ns;
+    if (r->run.rc == KL_E_STALE_PLAN) {
+        rebind_query(r);
+    }
     (void)kl_fault("live.result");
     const size_t after = rows_bytes(&r->run);
     return after - KL_MIN(after, before);
@@ -569,6 +583,8 @@ static void finish_run(struct kl_live__turn *t) {
     }
 
     kl_live__frames_clear(&r->run.changes);
+    kl_live__query_free(r->rebinding.query);
+    r->rebinding.query = NULL;
     schedule_run(r);
     release(r);
 }
@@ -687,6 +703,7 @@ static void free_rerun(struct kl_live__rerun *r) {
     set_over_budget(r, false);
     remove_former_viewers(r);
     kl_live__refresh_deinit(&r->run);
+    kl_live__query_free(r->rebinding.query);
     kl_live__query_free(r->rebound);
     kl_live__query_free(r->query);
     free(r);

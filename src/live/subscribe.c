@@ -159,7 +159,7 @@ static enum kl_rc bind_sub(struct kl_live_client *c, const struct kl_live_subscr
 
     struct kl_live__query *q;
     struct kl_live_subscribe in_text;
-    KL_TRY(kl_live__query_bind(c->hub, &session, sql, &req->params, &q, &in_text, err));
+    KL_TRY(kl_live__query_bind(kl_live__hub_planner(c->hub), &session, sql, &req->params, &q, &in_text, err));
     enum kl_rc rc = kl__may_lack_shards(e) ? kl_engine_check_subscription(e, q->plan, session.user, err) : KL_OK;
     if (rc != KL_OK) {
         kl_live__query_free(q);
