@@ -733,7 +733,7 @@ struct kl_live__run_queue {
 struct kl_live__scheduler {
     struct kl_map queues;                    /* user -> struct kl_live__run_queue, owned */
     struct kl_live__run_queue *first, *last; /* queues with waiting runs, in round-robin order */
-    unsigned n_waiting, n_running;
+    unsigned n_waiting_users, n_running;
     struct kl_live__turn *_Atomic finished; /* runs that the pool has returned, newest first */
     _Atomic size_t finished_bytes;          /* their sum, until each has been delivered */
     struct kl_task dispatch;
@@ -748,8 +748,10 @@ struct kl_live__scheduler {
 struct kl_live__run_queue *kl_live__run_queue_join(struct kl_live__hub *h, struct kl_slice user);
 /* Counts one member less, which may free the queue. */
 void kl_live__run_queue_leave(struct kl_live__hub *h, struct kl_live__run_queue *q);
-/* Returns true if the queued and active runs already fill a batch, so that another one would wait. */
+/* Returns true if the active runs and the users who wait for one already fill a batch. One user cannot cause that. */
 bool kl_live__turns_have_backlog(const struct kl_live__hub *h);
+/* Returns true if a user's own runs fill a batch. */
+bool kl_live__run_queue_has_backlog(const struct kl_live__run_queue *q);
 /* Appends a run to the queue of a user. */
 void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user);
 /* Frees the per-user queues. Called at shutdown, after all threads have stopped. */

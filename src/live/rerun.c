@@ -606,12 +606,13 @@ static struct kl_live__run_queue *choose_queue(const struct kl_live__rerun *r) {
     return best;
 }
 
-/* Returns the queue of the user who pays for an early run: the one with most budget among those whose clients keep up.
- * Returns NULL if no client does, because fewer and larger updates then serve them better. */
+/* Returns the queue of the user who pays for an early run: the one with most budget among those whose clients and
+ * runs keep up.
+ * Returns NULL if there is none, because fewer and larger updates then serve them better. */
 static struct kl_live__run_queue *choose_early_payer(const struct kl_live__rerun *r, int64_t now_ns) {
     struct kl_live__run_queue *best = NULL;
     for (struct kl_live__member *m = TAILQ_FIRST(&r->members); m != NULL; m = TAILQ_NEXT(m, rerun_link)) {
-        if (m->has_unsent_output) {
+        if (m->has_unsent_output || kl_live__run_queue_has_backlog(m->queue)) {
             continue;
         }
         if (m->queue->paid_until_ns <= now_ns - BURST_NS) {

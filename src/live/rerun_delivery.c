@@ -13,6 +13,7 @@
 #include "live/rerun.h"
 
 #define POSTPONE_MS 5
+#define UNSENT_BYTES ((size_t)64 << 10) /* a client with more queued output than this does not keep up */
 
 /* ---- sending the whole result ---- */
 
@@ -199,7 +200,7 @@ static void start_member(struct kl_live__sub *s, struct kl_live__update *sent) {
 
 void kl_live__rerun_join(struct kl_live__sub *s) { start_member(s, NULL); }
 
-/* The new result has no other viewers, because its first run is compared with the rows that this client has. */
+/* The subscription starts a new result without viewers, because its first run is compared with the rows of this client. */
 void kl_live__rerun_replace(struct kl_live__sub *s, struct kl_live__query *q) {
     struct kl_live__update *sent = s->member->latest;
     s->member->latest = NULL;
@@ -221,7 +222,7 @@ void kl_live__rerun_replace(struct kl_live__sub *s, struct kl_live__query *q) {
 /* Handles a notice, which may end the subscription or give it another member. */
 static void deliver_notice(struct kl_live__sub *s, struct kl_live__notice *n) {
     struct kl_live__member *m = s->member;
-    m->has_unsent_output = s->client->backlog != NULL;
+    m->has_unsent_output = s->client->stalled || s->client->bytes > UNSENT_BYTES;
     if (n->update != NULL) {
         send_update(s, n);
     }

@@ -56,9 +56,10 @@ static struct kl_live__turn *next_turn(struct kl_live__scheduler *s) {
     q->first = t->next;
     q->n_running++;
     s->n_running++;
-    s->n_waiting--;
     if (--q->n_waiting > 0) {
         append_queue(s, q);
+    } else {
+        s->n_waiting_users--;
     }
     return t;
 }
@@ -216,7 +217,11 @@ void kl_live__run_queue_leave(struct kl_live__hub *h, struct kl_live__run_queue 
 }
 
 bool kl_live__turns_have_backlog(const struct kl_live__hub *h) {
-    return h->scheduler.n_waiting + h->scheduler.n_running >= FIRST_RUNS_MAX;
+    return h->scheduler.n_waiting_users + h->scheduler.n_running >= FIRST_RUNS_MAX;
+}
+
+bool kl_live__run_queue_has_backlog(const struct kl_live__run_queue *q) {
+    return q->n_waiting + q->n_running >= FIRST_RUNS_MAX;
 }
 
 void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user) {
@@ -227,8 +232,8 @@ void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct 
     t->next = NULL;
     *(q->n_waiting > 0 ? &q->last->next : &q->first) = t;
     q->last = t;
-    s->n_waiting++;
     if (q->n_waiting++ == 0) {
+        s->n_waiting_users++;
         append_queue(s, q);
     }
 

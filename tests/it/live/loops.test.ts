@@ -1,6 +1,7 @@
 // Tests results that the viewers on many event loops share, and the early updates of maintained results.
 // Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
 import { after, before, type TestContext } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';
 import { armRunning, hold, replaceableFaults } from '../lib/faults.js';
@@ -12,7 +13,12 @@ import { Socket } from '../lib/ws.js';
 
 const VIEWERS = 12;
 const INTERVAL_MS = 50;
-const config = { 'server.workers': 16, 'rate_limit.max_queries_per_sec': 0, 'rate_limit.max_messages_per_sec': 0 };
+const config = {
+  'server.workers': 16,
+  'execution.query_threads': 8,
+  'rate_limit.max_queries_per_sec': 0,
+  'rate_limit.max_messages_per_sec': 0,
+};
 
 let server: Server;
 let root: Client;
@@ -165,6 +171,30 @@ test("a blocked event loop delays no other loop's viewers of a result that it ha
   await assertCurrent([creator, ...copies]);
 });
 
+/** Sends 100 messages, each after the previous one has arrived. Asserts that ten in a row have skipped the interval. */
+async function assertEarly(send: (body: string) => Promise<unknown>, copy: Copy, padding = 0): Promise<void> {
+  const times = [performance.now()];
+  for (let i = 100; i < 200; i++) {
+    await send(`quick ${i}`.padEnd(padding));
+    await copy.socket!.sync();
+    times.push(performance.now());
+  }
+  const fastestMs = Math.min(...times.slice(10).map((time, i) => time - times[i]));
+  assertTiming(fastestMs < 2.5 * INTERVAL_MS, `ten updates in a row took ${fastestMs} ms`);
+}
+
+/** Subscribes to results with a tiny output, each of whose updates hashes about `bytes`. */
+async function subscribeToCostly(t: TestContext, user: Client, room: number, count: number, bytes: number) {
+  const socket = await Socket.open(user);
+  t.after(() => socket.drop());
+  for (let i = 0; i < count; i++) {
+    const hash = `md5(repeat(left(body, 5), ${bytes / 5 + i}))`;
+    socket.subscribe(`q${i}`, `SELECT id, ${hash} FROM messages WHERE room = ${room} ORDER BY id DESC LIMIT 1`, {});
+  }
+  await socket.sync();
+  return socket;
+}
+
 test('cheap updates skip the interval, and complete runs do not', async (t) => {
   const room = await createRoom(t);
   const maintained = await room.view(users[0]);
@@ -172,36 +202,50 @@ test('cheap updates skip the interval, and complete runs do not', async (t) => {
     root,
     `SELECT max(body) FROM messages WHERE room = ${room.id} HAVING stddev(id) > 0`,
   );
-  const times = [performance.now()];
-  for (let i = 100; i < 200; i++) {
-    await room.send(`quick ${i}`);
-    await maintained.socket!.sync();
-    times.push(performance.now());
-  }
+  const start = performance.now();
+  await assertEarly(room.send, maintained, 8000);
   await assertCurrent([maintained, complete]);
+  assert.ok(complete.changes <= 2 * ((performance.now() - start) / INTERVAL_MS + 1), `${complete.changes} changes`);
+});
 
-  const fastestMs = Math.min(...times.slice(10).map((time, i) => time - times[i]));
-  assertTiming(fastestMs < 5 * INTERVAL_MS, `ten updates in a row took ${fastestMs} ms`);
-  assert.ok(complete.changes <= 2 * ((performance.now() - times[0]) / INTERVAL_MS + 1), `${complete.changes} changes`);
+test("one account's backlog of runs stops no other's early updates", async (t) => {
+  const [room, other] = [await createRoom(t), await createRoom(t)];
+  const copy = await room.view(users[0]);
+  await subscribeToCostly(t, users[1], other.id, 40, 5);
+
+  // The hostile account's first runs stay in the pool, so its other ones keep waiting.
+  const step = await hold([server], 'live.run');
+  await other.send('second');
+  await step.reached();
+  await armRunning([server], ['live.run:1000000=']);
+  await assertEarly(room.send, copy);
 });
 
 test('the results of one account share one budget for early updates', async (t) => {
-  const results = 24; // fewer than fill a batch, so no backlog stops their early updates
+  const results = 16; // fewer than fill a batch, so no backlog stops their early updates
+  const costMs = 0.2; // MD5 needs longer than this for 200 KB
   const room = await createRoom(t);
-  const socket = await Socket.open(users[0]);
-  t.after(() => socket.drop());
-  // Each update of these results encodes about 100 KB, so it costs at least 100 µs.
-  for (let i = 1; i <= results; i++) {
-    const body = `repeat(body, ${10_000 + i})`;
-    socket.subscribe(`q${i}`, `SELECT id, ${body} FROM messages WHERE room = ${room.id} ORDER BY id DESC LIMIT 1`, {});
-  }
-  await socket.sync();
+  const socket = await subscribeToCostly(t, users[0], room.id, results, 200_000);
 
   const [runs, start] = [await countRuns(), performance.now()];
-  for (let i = 0; i < 200; i++) await room.send('ten bytes!');
+  for (let i = 0; i < 200; i++) await room.send('again');
   await socket.sync();
   const count = (await countRuns()) - runs;
   const elapsedMs = performance.now() - start + INTERVAL_MS;
-  const most = (results * elapsedMs) / INTERVAL_MS + elapsedMs / (4 * 0.1);
-  assert.ok(count <= most, `${count} runs in ${elapsedMs} ms`);
+  assert.ok(count <= (results / INTERVAL_MS + 1 / (4 * costMs)) * elapsedMs, `${count} runs in ${elapsedMs} ms`);
+});
+
+test('a client that does not read gets no early updates', async (t) => {
+  const room = await createRoom(t);
+  const copy = await room.view(users[0]);
+  copy.socket!.ws.pause();
+  await eventually(async () => {
+    await room.send(randomBytes(300_000).toString('base64'));
+    assert.ok(await root.value('SELECT max(queued_bytes) > 200000 FROM system.live'));
+  }, 30_000);
+
+  const [runs, start] = [await countRuns(), performance.now()];
+  for (let i = 0; i < 100; i++) await room.send('small');
+  const count = (await countRuns()) - runs;
+  assert.ok(count <= (performance.now() - start) / INTERVAL_MS + 4, `${count} runs`);
 });
