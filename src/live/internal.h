@@ -772,7 +772,7 @@ struct kl_live__lane {
 struct kl_live__inbox {
     pthread_mutex_t lock;                 /* protects the next two fields, and the members' pending notices */
     LIST_HEAD(, kl_live__member) pending; /* members with a pending notice */
-    size_t diff_bytes;                    /* sum over their notices */
+    size_t share_bytes;                   /* sum over their notices */
     _Atomic bool has_pending;             /* modified under the lock */
     _Atomic bool is_posted;               /* `delivery` is in the loop's mailbox */
     struct kl_delayed delivery;

@@ -1,10 +1,12 @@
 /* Passes notices from the result loops to the event loop of each member; see member.h.
  *
  * A member has at most one pending notice, to which later reports are added. A result loop therefore never waits for an
- * event loop, and a busy one retains a single version of each result. If the differences that it has not taken exceed
- * a limit, they are discarded, and its clients receive all rows instead. */
+ * event loop. A busy one retains two versions of each result: the one that it has sent, and the newest. If the
+ * differences that it has not taken exceed a limit, the large ones are discarded, and their clients receive all rows. */
 #include "live/member.h"
 #include "live/rerun.h"
+
+#define SMALL_BYTES ((size_t)16 << 10) /* differences up to this size are never discarded for the sake of others */
 
 void kl_live__update_unref(struct kl_live__update *u) {
     if (u != NULL && --u->refs == 0) {
@@ -25,7 +27,7 @@ static void drop_diffs(struct kl_live__notice *n) {
     for (size_t i = 0; i < n->n_diffs; i++) {
         kl_live__diff_unref(n->diffs[i]);
     }
-    n->n_diffs = n->diff_bytes = 0;
+    n->n_diffs = n->diff_bytes = n->share_bytes = 0;
 }
 
 void kl_live__notice_clear(struct kl_live__notice *n) {
@@ -63,13 +65,14 @@ static struct kl_live__notice *lock_notice(struct kl_live__member *m) {
 
 static void unlock_notice(struct kl_live__member *m) { pthread_mutex_unlock(&m->hub->inbox.lock); }
 
-/* Returns true if the member's event loop is so far behind that the notice must not grow. */
-static bool is_overdue(const struct kl_live__member *m) {
+/* Returns true if the member's event loop is so far behind that its notice must not grow by `diff`. */
+static bool is_overdue(const struct kl_live__member *m, const struct kl_live__diff *diff) {
     const struct kl_live_options *o = &m->hub->live->options;
-    if (m->pending.n_diffs == 0) {
-        return false;
+    if (m->pending.diff_bytes > o->max_output_bytes) {
+        return true;
     }
-    return m->pending.diff_bytes > o->max_output_bytes || m->hub->inbox.diff_bytes > o->max_backlog_bytes;
+    bool is_small = m->pending.share_bytes + diff->share_bytes <= SMALL_BYTES;
+    return !is_small && m->hub->inbox.share_bytes + diff->share_bytes > o->max_backlog_bytes;
 }
 
 void kl_live__member_send(struct kl_live__member *m, struct kl_live__update *u, struct kl_live__diff *diff) {
@@ -81,8 +84,8 @@ void kl_live__member_send(struct kl_live__member *m, struct kl_live__update *u, 
     n->update = u;
     u->refs++;
 
-    if (diff == NULL || is_overdue(m)) {
-        m->hub->inbox.diff_bytes -= n->diff_bytes;
+    if (diff == NULL || is_overdue(m, diff)) {
+        m->hub->inbox.share_bytes -= n->share_bytes;
         drop_diffs(n);
         n->has_gap = true;
     } else if (!n->has_gap && diff->changes.n > 0) {
@@ -90,7 +93,8 @@ void kl_live__member_send(struct kl_live__member *m, struct kl_live__update *u, 
         n->diffs[n->n_diffs++] = diff;
         diff->refs++;
         n->diff_bytes += diff->changes.bytes;
-        m->hub->inbox.diff_bytes += diff->changes.bytes;
+        n->share_bytes += diff->share_bytes;
+        m->hub->inbox.share_bytes += diff->share_bytes;
     }
     unlock_notice(m);
     kl_live__update_unref(replaced);
@@ -141,7 +145,7 @@ void kl_live__inboxes_wake(struct kl_live *l) {
 static void unlist_pending(struct kl_live__inbox *inbox, struct kl_live__member *m) {
     LIST_REMOVE(m, pending_link);
     m->pending_link.le_prev = NULL;
-    inbox->diff_bytes -= m->pending.diff_bytes;
+    inbox->share_bytes -= m->pending.share_bytes;
 }
 
 void kl_live__inbox_take(struct kl_live__hub *h) {
@@ -158,7 +162,7 @@ void kl_live__inbox_take(struct kl_live__hub *h) {
         m->pending = (struct kl_live__notice){0};
         LIST_INSERT_HEAD(&inbox->taken, m, taken_link);
     }
-    KL_ASSERT(inbox->diff_bytes == 0);
+    KL_ASSERT(inbox->share_bytes == 0);
     pthread_mutex_unlock(&inbox->lock);
 }
 

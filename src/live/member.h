@@ -26,6 +26,7 @@ void kl_live__update_unref(struct kl_live__update *u); /* Releases a reference o
 struct kl_live__diff {
     _Atomic uint32_t refs;
     struct kl_live__frames changes;
+    size_t share_bytes; /* the size of `changes`, divided by the number of members */
 };
 void kl_live__diff_unref(struct kl_live__diff *d); /* Releases a reference on any thread. Accepts NULL. */
 
@@ -41,10 +42,11 @@ struct kl_live__notice {
     struct kl_live__update *update; /* the newest one, or NULL; counted reference */
     /* Counted references to the differences between the update of the previous notice and `update`, oldest first. */
     struct kl_live__diff **diffs;
-    size_t n_diffs, cap_diffs, diff_bytes;
-    bool has_gap;         /* differences are missing, so `diffs` is empty and the client needs all rows */
-    bool is_shard_moving; /* a run has failed, because this group does not serve its shard at present */
-    int64_t confirmed_ns; /* the asked_ns of the task `confirm` to which this notice responds, or 0 */
+    size_t n_diffs, cap_diffs;
+    size_t diff_bytes, share_bytes; /* the sums of their sizes, and of their share_bytes */
+    bool has_gap;                   /* differences are missing, so `diffs` is empty and the client needs all rows */
+    bool is_shard_moving;           /* a run has failed, because this group does not serve its shard at present */
+    int64_t confirmed_ns;           /* the asked_ns of the task `confirm` to which this notice responds, or 0 */
     /* Unless this is KL_LIVE__CONTINUES, the member has been removed from the result, and no notice follows. */
     enum kl_live__outcome outcome;
     const char *code;   /* for KL_LIVE__FAILED, the protocol's error code; static */

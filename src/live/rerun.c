@@ -419,6 +419,7 @@ static void send_update(struct kl_live__rerun *r) {
     if (!r->run.renewed) {
         diff = kl_xmalloc(sizeof(*diff));
         *diff = (struct kl_live__diff){.refs = 1, .changes = r->run.changes};
+        diff->share_bytes = diff->changes.bytes / r->n_members;
         r->run.changes = (struct kl_live__frames){0};
         r->cost_ns += (int64_t)(r->n_members * (DELIVERY_NS + diff->changes.bytes));
     }

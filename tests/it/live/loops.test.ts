@@ -6,6 +6,7 @@ import { after, before, type TestContext } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';
 import { armRunning, hold, replaceableFaults } from '../lib/faults.js';
 import type { Client } from '../lib/http.js';
+import { scrape } from '../lib/metrics.js';
 import { assertTiming, eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
@@ -37,10 +38,8 @@ before(async () => {
 });
 after(() => server.stop());
 
-async function countRuns(): Promise<number> {
-  const response = await fetch(`${server.url}/metrics`, { headers: { authorization: `Bearer ${root.token}` } });
-  return Number(/^kalamdb_live_runs_total\S* (\d+)/m.exec(await response.text())![1]);
-}
+const readCounter = async (name: string) => (await scrape(server.url)).get(name)!;
+const countRuns = () => readCounter('live_runs_total');
 
 /** Creates a room of all users, with one message. */
 async function createRoom(t: TestContext) {
@@ -149,6 +148,33 @@ test('an event loop that is far behind receives the newest rows instead of all d
   assert.deepEqual([copy.resyncs, hasReceived(copy, 'large 0')], [1, false]);
 });
 
+test('the differences that wait for an event loop have a common limit, which spares small ones', async (t) => {
+  const [room, other] = [await createRoom(t), await createRoom(t)];
+  const small = await other.view(users[1]);
+  const large = Array.from({ length: 80 }, (_, i) => {
+    const sql = `SELECT id, repeat(body, ${900_000 + i}) FROM messages WHERE room = ${room.id} AND length(body) = 1`;
+    return new Copy(root, `large${i}`, `${sql} LIMIT 1`, 'auto');
+  });
+  const socket = await Socket.open(root, { path: '/v1/ws', keep: false });
+  t.after(() => socket.drop());
+  for (const copy of large) await copy.connect(socket);
+
+  const runs = await countRuns();
+  const step = await hold([server], 'live.notice', '+');
+  await room.send('x');
+  await eventually(async () => assert.ok((await countRuns()) >= runs + large.length), 30_000);
+  await other.send('second');
+  const dropped = await readCounter('live_catch_ups_total');
+  await step.release();
+  await assertCurrent([small]);
+  await eventually(() => assert.ok(large.every((copy) => copy.rows.size === 1)), 30_000);
+
+  // A subscription that has overflowed its socket is counted, but one whose differences were discarded is not.
+  const resyncs = large.reduce((sum, copy) => sum + copy.resyncs, 0);
+  assert.ok(resyncs > (await readCounter('live_catch_ups_total')) - dropped);
+  assert.equal(small.resyncs, 0);
+});
+
 test("a blocked event loop delays no other loop's viewers of a result that it has created", async (t) => {
   const [room, other] = [await createRoom(t), await createRoom(t)];
   const creator = await room.view(users[0]);
@@ -241,7 +267,7 @@ test('a client that does not read gets no early updates', async (t) => {
   copy.socket!.ws.pause();
   await eventually(async () => {
     await room.send(randomBytes(300_000).toString('base64'));
-    assert.ok(await root.value('SELECT max(queued_bytes) > 200000 FROM system.live'));
+    assert.ok(await root.value("SELECT bool_or(status = 'catching_up') FROM system.live"));
   }, 30_000);
 
   const [runs, start] = [await countRuns(), performance.now()];
