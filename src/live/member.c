@@ -2,7 +2,8 @@
  *
  * A member has at most one pending notice, to which later reports are added. A result loop therefore never waits for an
  * event loop. A busy one retains two versions of each result: the one that it has sent, and the newest. If the
- * differences that it has not taken exceed a limit, the large ones are discarded, and their clients receive all rows. */
+ * differences that it has not taken exceed a limit, the large ones are discarded, and their clients receive all
+ * rows. */
 #include "live/member.h"
 #include "live/rerun.h"
 

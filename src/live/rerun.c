@@ -1,5 +1,6 @@
 /* Maintains the results of re-run queries, such as those with LIMIT, aggregates or joins. Everything here runs on a
- * result loop (rerun.h), except run_query and its helpers. refresh.c performs a run, and rerun_delivery.c sends its outcome.
+ * result loop (rerun.h), except run_query and its helpers. refresh.c performs a run, and rerun_delivery.c sends its
+ * outcome.
  *
  * The query runs again after a commit changes rows that it has read. Its members receive the differences from the
  * previous result. Equal queries share one result on all event loops, even across users if it does not depend on the
@@ -573,6 +574,7 @@ static size_t run_query(struct kl_live__turn *t) {
     return after - KL_MIN(after, before);
 }
 
+/* Handles the end of a run on the result loop, schedules the next one, and releases the hold of this one. */
 static void finish_run(struct kl_live__turn *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
     kl_count(&r->host->hub->runs, 1);

@@ -200,7 +200,8 @@ static void start_member(struct kl_live__sub *s, struct kl_live__update *sent) {
 
 void kl_live__rerun_join(struct kl_live__sub *s) { start_member(s, NULL); }
 
-/* The subscription starts a new result without viewers, because its first run is compared with the rows of this client. */
+/* The subscription starts a new result without viewers, because its first run is compared with the rows of this
+ * client. */
 void kl_live__rerun_replace(struct kl_live__sub *s, struct kl_live__query *q) {
     struct kl_live__update *sent = s->member->latest;
     s->member->latest = NULL;

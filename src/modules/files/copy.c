@@ -38,6 +38,7 @@ static enum kl_rc apply_announce(struct kl__cmd *cmd, struct kl__writer *w, stru
     return KL_OK;
 }
 
+/* Copies the content of a stored file into a staged one, and completes that. May block. */
 static enum kl_rc stage_content(struct kl__dml *d, const struct kl_file_column_record *original, struct kl_staged *to) {
     struct kl_open_file from = {.about = *original};
     kl_auto_buf piece = {.limit = 2 * READ_BYTES};

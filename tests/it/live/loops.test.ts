@@ -239,19 +239,19 @@ test("one account's backlog of runs stops no other's early updates", async (t) =
   const copy = await room.view(users[0]);
   await subscribeToCostly(t, users[1], other.id, 40, 5);
 
-  // The hostile account's first runs stay in the pool, so its other ones keep waiting.
-  const step = await hold([server], 'live.run');
+  // The hostile account's first four runs stay in the pool, so its other ones keep waiting.
+  await armRunning([server], ['live.run:1=', 'live.run:4']);
   await other.send('second');
-  await step.reached();
+  await eventually(() => assert.match(server.log(), /fault point live\.run:4/));
   await armRunning([server], ['live.run:1000000=']);
   await assertEarly(room.send, copy);
 });
 
 test('the results of one account share one budget for early updates', async (t) => {
-  const results = 16; // fewer than fill a batch, so no backlog stops their early updates
-  const costMs = 0.2; // MD5 needs longer than this for 200 KB
+  const results = 8; // fewer than fill a batch, so no backlog stops their early updates
+  const costMs = 0.5; // MD5 needs longer than this for 500 KB
   const room = await createRoom(t);
-  const socket = await subscribeToCostly(t, users[0], room.id, results, 200_000);
+  const socket = await subscribeToCostly(t, users[0], room.id, results, 500_000);
 
   const [runs, start] = [await countRuns(), performance.now()];
   for (let i = 0; i < 200; i++) await room.send('again');
