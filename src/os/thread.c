@@ -1,9 +1,8 @@
-/* Starts threads with signals blocked, sets their names and priorities, and counts the available CPUs. */
+/* Starts threads with signals blocked, and sets their names and priorities. */
 #include "os/internal.h"
 
 #include <errno.h>
 #include <locale.h>
-#include <sched.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -146,11 +145,4 @@ bool kl_os__thread_lower_priority(pid_t id, int levels) { /* on Linux, the nice 
 
 void kl_thread_lower_priority(int levels) {
     (void)kl_os__thread_lower_priority(0, levels); /* on failure, the thread merely uses more CPU than intended */
-}
-
-unsigned kl_cpu_count(void) {
-    cpu_set_t set;
-    CPU_ZERO(&set);
-    int n = sched_getaffinity(0, sizeof set, &set) == 0 ? CPU_COUNT(&set) : 0;
-    return n > 0 ? (unsigned)n : 1;
 }
