@@ -6,6 +6,13 @@ FUZZ_SECONDS ?= 60
 export FUZZ_SECONDS
 # The Node and npm that scripts/setup.sh installs take precedence over the system's.
 export PATH := $(CURDIR)/build/deps/bin:$(PATH)
+# OPTIMIZE=1 makes build, run, cluster, test, bench, bench-page, package and install use the server that is optimized
+# with a profile, as in a release. See scripts/optimize.sh.
+PRESET := release
+ifeq ($(OPTIMIZE),1)
+PRESET := optimized
+export KALAMDB_BUILD := build/optimized
+endif
 
 .PHONY: help setup build run cluster debug check test test-long qualify test-sanitize sdk generate docs docs-serve \
     bench bench-page fuzz coverage fmt package release test-packages test-chart install clean
@@ -16,11 +23,11 @@ help: ## list the targets
 setup: ## install the missing build dependencies
 	@scripts/setup.sh
 
-build: setup ## build kalamdb-server, kalam and lib/libkalamdb.so in build/release
-	@scripts/build.sh release kalamdb-server kalam libkalamdb
+build: setup ## build kalamdb-server, kalam and lib/libkalamdb.so in build/release; OPTIMIZE=1 builds a faster server in build/optimized
+	@scripts/build.sh $(PRESET) kalamdb-server kalam libkalamdb
 
 run: build ## build, then serve on LISTEN (127.0.0.1:8080) with the data in DATA (./data)
-	@exec build/release/kalamdb-server --data $(DATA) --listen $(LISTEN)
+	@exec build/$(PRESET)/kalamdb-server --data $(DATA) --listen $(LISTEN)
 
 cluster: build ## build, then run a cluster of three servers on ports 8080 to 8082, with the data in data/cluster
 	@RAFT_GROUPS=$(GROUPS) exec scripts/cluster.sh
@@ -38,6 +45,7 @@ check: ## run the static checks: formatting, code rules, types, layering, prose 
 test: ## build, then run the checks and the tests; ONLY='it/backup sql/' selects some
 	@scripts/setup.sh test check
 	@scripts/build.sh release
+	@[ $(PRESET) = release ] || scripts/build.sh $(PRESET)
 	@scripts/test.sh $(ONLY)
 
 test-long: ## run the long tests that are most overdue; accepts MINUTES=20, ONLY=clients and LIST=1
@@ -90,10 +98,10 @@ package: build ## build a .deb, a tarball and a container image in build/package
 	@scripts/setup.sh package
 	@scripts/package.sh $(WHAT)
 
-release: build ## build all files of a release, with their checksums, in build/dist; needs Debian 12 and root
+release: setup ## build all files of a release, with their checksums, in build/dist; needs Debian 12 and root
 	@node_modules/.bin/tsx scripts/check.ts version
 	@scripts/setup.sh package
-	@scripts/package.sh release
+	@$(MAKE) --no-print-directory package OPTIMIZE=1 WHAT=release
 
 test-packages: ## test the last `make release`, and the commands in docs/operating, on new machines; needs root
 	@[ -e build/dist/SHA256SUMS ] || $(MAKE) release
@@ -107,7 +115,8 @@ test-chart: ## test the Helm chart against a Kubernetes control plane; needs roo
 	@scripts/test-chart.sh
 
 install: build ## install into PREFIX (/usr/local), under DESTDIR if that is set
-	@DESTDIR=$(DESTDIR) cmake --install build/release --prefix $(PREFIX)
+	@DESTDIR=$(DESTDIR) cmake --install build/$(PRESET) --prefix $(PREFIX)
 
 clean: ## remove the compiled output, but keep build/deps and the data
-	@rm -rf build/release build/debug build/asan build/tsan build/fuzz build/coverage build/dist
+	@rm -rf build/release build/debug build/asan build/tsan build/fuzz build/coverage build/dist \
+	    build/instrumented build/profiled build/optimized

@@ -10,7 +10,8 @@ mkdir -p "$data"
 groups=${RAFT_GROUPS:-$(cat "$data/groups" 2>/dev/null || echo 1)}
 echo "$groups" >"$data/groups"
 count=$((3 * groups))
-server=build/release/kalamdb-server
+build=${KALAMDB_BUILD:-build/release}
+server=$build/kalamdb-server
 if [ ! -s "$data/secret" ]; then
     (umask 077 && od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >"$data/secret")
 fi
@@ -62,7 +63,7 @@ cat <<EOF
 
 A cluster of $count servers is starting. To connect, run this in another terminal:
 
-  build/release/kalam --url http://127.0.0.1:8080
+  $build/kalam --url http://127.0.0.1:8080
   SELECT node_id, role, status, api_addr FROM system.cluster;
 
 Every server accepts reads and writes. To try a failover, kill the leader, repeat the query, and restart that server:

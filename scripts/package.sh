@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# package.sh [FORMAT...]: packages build/release into build/package. The default formats are deb, tar and image.
+# package.sh [FORMAT...]: packages the build in $KALAMDB_BUILD (build/release) into build/package. The default formats
+# are deb, tar and image.
 #
 #   deb            kalamdb_VERSION-SYSTEM_ARCH.deb, for this system, with a service that runs as its own user
 #   tar            kalamdb-VERSION-linux-MACHINE.tar.gz, which runs on any system with at least this system's glibc
@@ -21,9 +22,10 @@ source scripts/repository.sh
 umask 022
 PATH=$PATH:/sbin
 
+build=${KALAMDB_BUILD:-build/release}
 out=build/package
 dockerfile=deploy/docker/Dockerfile
-version=$(build/release/kalamdb-server --version | grep -oE '[0-9][0-9A-Za-z.+~-]*' | head -n 1)
+version=$("$build/kalamdb-server" --version | grep -oE '[0-9][0-9A-Za-z.+~-]*' | head -n 1)
 arch=$(dpkg --print-architecture)
 machine=$(uname -m)
 # shellcheck source=/dev/null
@@ -34,7 +36,7 @@ mkdir -p "$out"
 
 # install_programs PREFIX DESTDIR: installs the stripped programs.
 install_programs() {
-    DESTDIR=$2 cmake --install build/release --prefix "$1" --strip >/dev/null
+    DESTDIR=$2 cmake --install "$build" --prefix "$1" --strip >/dev/null
     strip "$2/$1/lib/kalamdb/libduckdb.so" # CMake strips only the files that it has built
 }
 
@@ -53,10 +55,10 @@ make_deb() {
     gzip -9n <CHANGELOG.md >"$root/usr/share/doc/kalamdb/changelog.gz"
     scripts/licenses.sh "$root/usr/share/doc/kalamdb"
     mkdir -p "$root/usr/share/man/man1"
-    help2man --no-info --name 'SQL and live queries from the command line' build/release/kalam |
+    help2man --no-info --name 'SQL and live queries from the command line' "$build/kalam" |
         gzip -9n >"$root/usr/share/man/man1/kalam.1.gz"
     ln -s kalam.1.gz "$root/usr/share/man/man1/kalamdb.1.gz"
-    help2man --no-info --name 'the database server' build/release/kalamdb-server |
+    help2man --no-info --name 'the database server' "$build/kalamdb-server" |
         gzip -9n >"$root/usr/share/man/man1/kalamdb-server.1.gz"
 
     # dpkg-shlibdeps must run inside a source package.
@@ -257,7 +259,7 @@ make_devcontainer() {
 # Copies the packages that the server serves at /sdk/.
 make_sdk() {
     local file
-    for file in build/release/src/assets/sdk/*.{tgz,whl}; do
+    for file in "$build"/src/assets/sdk/*.{tgz,whl}; do
         cp "$file" "$out/"
         echo "$out/${file##*/}"
     done
@@ -267,7 +269,7 @@ make_sdk() {
 make_debian13() {
     local file
     scripts/on-debian13.sh env "GITHUB_REPOSITORY=$repository" "MAINTAINER=$maintainer" \
-        "SOURCE_DATE_EPOCH=$(source_date)" sh -c 'rm -rf build/package && make package WHAT="deb image"'
+        "SOURCE_DATE_EPOCH=$(source_date)" sh -c 'rm -rf build/package && make package OPTIMIZE=1 WHAT="deb image"'
     for file in "build/package/builder$(pwd -P)"/build/package/*; do
         cp "$file" "$out/"
         echo "$out/${file##*/}"
@@ -277,6 +279,7 @@ make_debian13() {
 make_release() {
     local out=build/dist format
     [ "$system" = debian12 ] || { echo "A release must be built on Debian 12. Use make package here." >&2 && return 1; }
+    [ "$build" = build/optimized ] || { echo "A release must be optimized. Use make release." >&2 && return 1; }
     [ -n "$homepage" ] || echo "The repository is not on GitHub, so the files contain no addresses." >&2
     rm -rf "$out"
     mkdir "$out"

@@ -14,10 +14,11 @@ const SCENARIOS: Setup = {
 };
 const FUZZ_BUILD: Setup = { command: 'scripts/setup.sh fuzz && scripts/build.sh fuzz', seconds: 480 };
 const TSAN_BUILD: Setup = { command: 'scripts/build.sh tsan test-server kalamdb-server kalam', seconds: 240 };
+const OPTIMIZED_BUILD: Setup = { command: 'scripts/build.sh optimized', seconds: 900 };
 // Builds the files of a release, unless the job fresh/debian12 has left those of the current code in this clone.
 const RELEASE = `scripts/setup.sh test package containers &&
   { git diff --quiet "$(cat build/dist/.commit)" -- ${CODE.map((path) => `'${path}'`).join(' ')} || make release; }`;
-const RELEASE_SECONDS = 1500;
+const RELEASE_SECONDS = 2700;
 
 // At the usual scale, a test checks no durations, so it can share the machine.
 const UNTIMED = { alone: false, needsQuiet: false };
@@ -140,6 +141,12 @@ function tsanJobs(all: Job[]): LongJob[] {
   ).map((job) => ({ ...job, command: ['scripts/with-sanitizer-options.sh', ...job.command] }));
 }
 
+/** Returns the jobs that run on the server of a release, which is optimized with a profile. */
+function optimizedJobs(all: Job[]): LongJob[] {
+  const options = { ...UNTIMED, env: 'KALAMDB_BUILD=build/optimized', setup: OPTIMIZED_BUILD };
+  return repeat('qualify/optimized', shorten(all), /(it|sql)\//, { ...options, slowdown: 1 });
+}
+
 /** Returns the jobs that need new machines. They test the exact files of a release, so any change invalidates them. */
 function releaseJobs(setupSeconds: number): LongJob[] {
   const options = { alone: true, needsRoot: true, needsSameCode: true };
@@ -200,6 +207,7 @@ export function qualifyingJobs(all: Job[]): LongJob[] {
     ...shardingJobs(all),
     ...tsanJobs(all),
     ...repeat('qualify/cores', all, FEATURE_TESTS, { ...UNTIMED, env: 'KL_IT_CORES=16', slowdown: 1 }),
+    ...optimizedJobs(all),
 
     ...scenario('faults', 'chaos', 'KL_IT_CHAOS_SECONDS=120', 180),
     ...scenario('faults', 'crash_points', 'KL_IT_POINTS=group.1$', 300),
