@@ -2,7 +2,8 @@
 # bench.sh [NAME [ARGUMENT...]]: installs what a benchmark needs, builds it and runs it. See bench/README.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-export KALAMDB_BUILD=$PWD/build/release PATH=$PWD/build/deps/bin:$PWD/node_modules/.bin:$PATH
+preset=$(basename "${KALAMDB_BUILD:-build/release}")
+export KALAMDB_BUILD=$PWD/build/$preset PATH=$PWD/build/deps/bin:$PWD/node_modules/.bin:$PATH
 name=${1:-sql}
 arguments=("${@:2}")
 
@@ -10,7 +11,7 @@ arguments=("${@:2}")
 prepare() {
     scripts/setup.sh bench test || exit
     [ $# -eq 0 ] || scripts/setup-clients.sh "$@" || exit
-    scripts/build.sh release kalamdb-server test-server kalam bench/all unit
+    scripts/build.sh "$preset" kalamdb-server test-server kalam bench/all unit
 }
 
 # Installs the other live databases, and builds the program that embeds PocketBase.

@@ -1,12 +1,12 @@
 // Measures the parts of the benchmarks page that have no publishable results yet, or else the named parts. If all parts,
 // or all named ones, then have such results, it copies them to this directory.
 //
-//   make bench-page [ONLY='chat live']
+//   make bench-page [ONLY='chat live'] [OPTIMIZE=1]
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, realpathSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { resolve } from 'node:path';
+import { basename, resolve } from 'node:path';
 import {
   CONDITIONS_FILE,
   INTERVAL_SECONDS,
@@ -21,12 +21,18 @@ import { summarize, takeSample } from '../lib/disturbance.js';
 
 const RUNS_DIR = 'build/bench/page';
 const TMPFS_MAGIC = 0x01021994;
+const optimized = basename(process.env.KALAMDB_BUILD ?? '') === 'optimized';
 
 const runFile = (name: PartName) => `${RUNS_DIR}/${name}.json`;
 const readJson = (file: string) => JSON.parse(readFileSync(file, 'utf8'));
 const writeJson = (file: string, value: unknown) => writeFileSync(file, `${JSON.stringify(value, null, 2)}\n`);
-const readRun = (name: PartName): PartRun | undefined =>
-  existsSync(runFile(name)) ? readJson(runFile(name)) : undefined;
+
+/** Returns the stored run of a part, unless it measured the other build. */
+function readRun(name: PartName): PartRun | undefined {
+  if (!existsSync(runFile(name))) return undefined;
+  const run: PartRun = readJson(runFile(name));
+  return Boolean(run.conditions.optimized) === optimized ? run : undefined;
+}
 
 /** Runs a part, and stores its results with their conditions. If the part fails, it has no results afterward. */
 async function measure(name: PartName): Promise<void> {
@@ -50,7 +56,7 @@ async function measure(name: PartName): Promise<void> {
   }
 
   const disturbance = summarize([...samples, takeSample(dataDir)]);
-  const run = { conditions: { when, commit, ...disturbance }, results: readJson(output) };
+  const run = { conditions: { when, commit, optimized, ...disturbance }, results: readJson(output) };
   writeJson(runFile(name), run);
   console.log(`== ${name} ${problemOf(run) ?? 'can be published'}: ${JSON.stringify(disturbance)}`);
 }

@@ -57,6 +57,8 @@ export interface Disturbance {
 export interface Conditions extends Disturbance {
   when: string;
   commit: string;
+  /** True if the server was built with OPTIMIZE=1. */
+  optimized?: boolean;
 }
 
 export interface PartRun {
@@ -119,15 +121,18 @@ export function publishedFiles(
 
 /** Returns the paragraphs that report the conditions of each part. */
 export const conditionsSection = (parts: Record<string, Conditions>) => [
-  '## Load on the machine',
+  '## Builds and load on the machine',
   `A run is not published if the hypervisor or other processes take more than ${LIMIT.mean}% of the CPU time, or more ` +
     `than ${LIMIT.peak}% in an interval of ${INTERVAL_SECONDS} seconds. The worst interval is in parentheses.`,
+  'The *default* build is that of `make run`. The *optimized* build is that of a release, and its ' +
+    '[profile](../start/install.md#build-an-optimized-server) is not recorded from these benchmarks.',
   table(
-    ['Benchmark', 'Date', 'Commit', 'Stolen CPU time', 'Other processes'],
-    Object.entries(parts).map(([name, { when, commit, stolen, others }]) => [
+    ['Benchmark', 'Date', 'Commit', 'Build', 'Stolen CPU time', 'Other processes'],
+    Object.entries(parts).map(([name, { when, commit, optimized, stolen, others }]) => [
       `\`${name}\``,
       when.slice(0, 10),
       `\`${commit}\``,
+      optimized ? 'optimized' : 'default',
       ...[stolen, others].map(({ mean, peak }) => `${mean}% (${peak}%)`),
     ]),
   ),

@@ -187,7 +187,8 @@ function page(data: Published, comparisons: Comparison[], leading: string[], tra
     ...trailing,
     '## Reproduce the results',
     'Run `make bench-page` in the source directory, on an idle Debian 12 machine with Go. It installs the baselines, ' +
-      'runs all benchmarks in about an hour, and updates this page. It also prints further measurements.',
+      'runs all benchmarks in about an hour, and updates this page. It also prints further measurements. Add ' +
+      '`OPTIMIZE=1` to measure the optimized build.',
     "The [benchmark's documentation](../../bench/README.md) describes the methodology, and further benchmarks for " +
       'archived rows, clusters and randomly generated queries.',
   ];

@@ -208,11 +208,12 @@ test('the page begins with the highest rates that the template and the chat sust
     delivery,
     chat,
     applications,
-    conditions: { chat: quiet },
+    conditions: { chat: quiet, delivery: { ...quiet, optimized: true } },
   });
   assert.match(text.split('\n## ')[1], /^The team chat template.*30 messages per second.*A message \| 4 ms/s);
   assert.match(text.split('\n## ')[2], /^Group chat with live inboxes.*100 messages per second.*125 \| over 200 ms/s);
-  assert.ok(text.includes('| `abc1234` | 2% (10%) | 0% (0.5%) |'));
+  assert.match(text, /`chat` .* `abc1234` \| default \| 2% \(10%\) \| 0% \(0\.5%\) \|/);
+  assert.match(text, /`delivery` .* `abc1234` \| optimized \|/);
   assert.deepEqual(checkFile(path, text, new Set()), []);
 });
 
