@@ -779,13 +779,13 @@ static void add_member(struct kl_live__rerun *r, struct kl_live__member *m) {
         m->viewer = kl_xmalloc(sizeof(*m->viewer));
         *m->viewer = (struct kl_live__viewer){r->viewers, kl_live__query_ref(m->query), .is_subscribed = true};
         r->viewers = m->viewer;
+    }
 
-        /* Opening a busy room must not wait for the minimum interval, which another user's run has started. */
-        r->due_ns = 0;
-        if (r->state == DELAYED) {
-            kl_loop_cancel(loop_of(r), &r->timer);
-            queue_run(r);
-        }
+    /* The first rows must not wait for the minimum interval, which another member's run has started. */
+    r->due_ns = 0;
+    if (r->state == DELAYED) {
+        kl_loop_cancel(loop_of(r), &r->timer);
+        queue_run(r);
     }
     kl_live__rerun_invalidate(r);
 }
