@@ -734,11 +734,13 @@ void kl_live__reruns_free(struct kl_live__result_loop *host) {
     kl_live__map_deinit(&host->reruns);
 }
 
+/* Returns the open result whose query is equal to `q`, as it was first bound or as it runs now, or returns NULL. */
 static struct kl_live__rerun *find_equal(struct kl_live__result_loop *host, const struct kl_live__query *q) {
     struct kl_live__map_link *at = kl_live__map_first(&host->reruns, kl_live__query_hash(q));
     for (; at != NULL; at = at->next) {
         struct kl_live__rerun *r = KL_CONTAINER_OF(at, struct kl_live__rerun, link);
-        if (!r->is_closed && !r->run.admits_only && kl_live__query_equal(r->query, q)) {
+        bool is_open = !r->is_closed && !r->run.admits_only;
+        if (is_open && (kl_live__query_equal(query_of(r), q) || kl_live__query_equal(r->query, q))) {
             return r;
         }
     }
@@ -794,7 +796,7 @@ static void add_member(struct kl_live__rerun *r, struct kl_live__member *m) {
  * run tests it again, at the snapshot of the rows that it receives. */
 static void start_sharing(struct kl_live__rerun *r) {
     KL_ASSERT(r->n_members == 1);
-    struct kl_live__rerun *shared = find_equal(r->host, r->query);
+    struct kl_live__rerun *shared = find_equal(r->host, query_of(r));
     if (shared == NULL) {
         r->run.admits_only = false;
         r->dirty = true;
