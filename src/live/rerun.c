@@ -33,6 +33,7 @@
 #include "live/memory.h"
 #include "live/refresh.h"
 #include "request/run.h"
+#include "sql/plan/plan_cache.h"
 #include "storage/writer/closed_tables.h"
 
 #define NS_PER_MS INT64_C(1000000)
@@ -215,8 +216,45 @@ static void confirm_members(const struct kl_live__rerun *r) {
 
 /* ---- memory ---- */
 
+static struct kl_slice plan_key(const struct kl_live__query *q) {
+    return kl_slice((const char *)&q->plan, sizeof(q->plan));
+}
+
+/* Returns the number of results that run the plan of `q` after they were bound again. */
+static intptr_t count_plan_users(const struct kl_live__result_loop *host, const struct kl_live__query *q) {
+    return (intptr_t)kl_map_get(&host->rebound_plans, plan_key(q));
+}
+
+static void add_plan_users(struct kl_live__result_loop *host, const struct kl_live__query *q, intptr_t more) {
+    const intptr_t n = count_plan_users(host, q) + more;
+    if (n > 0) {
+        kl_map_put(&host->rebound_plans, plan_key(q), (void *)n);
+    } else {
+        kl_map_del(&host->rebound_plans, plan_key(q));
+    }
+}
+
+/* Replaces r->rebound with a new reference to `q`, which may be NULL. */
+static void set_rebound(struct kl_live__rerun *r, struct kl_live__query *q) {
+    if (r->rebound != NULL) {
+        add_plan_users(r->host, r->rebound, -1);
+        kl_live__query_free(r->rebound);
+    }
+    r->rebound = q;
+    if (q != NULL) {
+        add_plan_users(r->host, kl_live__query_ref(q), 1);
+    }
+}
+
+/* The subscriptions keep their own queries and pay for those, so r->rebound is additional memory. The results that
+ * share its plan pay equal parts of it. */
 static size_t retained_bytes(const struct kl_live__rerun *r) {
-    return sizeof(*r) + r->run.watches.n * sizeof(*r->run.watches.at) + kl_live__refresh_bytes(&r->run);
+    size_t bytes = sizeof(*r) + r->run.watches.n * sizeof(*r->run.watches.at) + kl_live__refresh_bytes(&r->run);
+    if (r->rebound != NULL) {
+        bytes += kl_live__query_bytes(r->rebound);
+        bytes += kl_plan_bytes(r->rebound->plan) / (size_t)count_plan_users(r->host, r->rebound);
+    }
+    return bytes;
 }
 
 /* Charges the result to `payer`, and discards its maintained state if there is no ample space for that. */
@@ -500,8 +538,7 @@ static void handle_stale_plan(struct kl_live__rerun *r) {
     } else if (!can_continue_with(r, q)) {
         end_members(r, KL_LIVE__OUTDATED, NULL, NULL);
     } else {
-        kl_live__query_free(r->rebound);
-        r->rebound = kl_live__query_ref(q);
+        set_rebound(r, q);
         r->dirty = true;
         r->due_ns = 0; /* the stale plan was not executed, so the minimum interval does not apply */
     }
@@ -708,7 +745,7 @@ static void free_rerun(struct kl_live__rerun *r) {
     remove_former_viewers(r);
     kl_live__refresh_deinit(&r->run);
     kl_live__query_free(r->rebinding.query);
-    kl_live__query_free(r->rebound);
+    set_rebound(r, NULL);
     kl_live__query_free(r->query);
     free(r);
 }
@@ -732,6 +769,7 @@ void kl_live__reruns_free(struct kl_live__result_loop *host) {
         free_rerun(KL_CONTAINER_OF(at, struct kl_live__rerun, link));
     }
     kl_live__map_deinit(&host->reruns);
+    kl_map_deinit(&host->rebound_plans);
 }
 
 /* Returns the open result whose query is equal to `q`, as it was first bound or as it runs now, or returns NULL. */

@@ -12,9 +12,10 @@ struct kl_live__result_loop {
     struct kl_live__hub *hub; /* has no clients; receives invalidations, and schedules the runs */
     struct kl_task start;
     /* The following fields belong to the result loop. */
-    struct kl_live__map reruns; /* the results, by the hash of their queries */
-    struct kl_delayed resume;   /* timer that maintains results again if there is memory for their state */
-    bool is_resuming;           /* the `resume` timer is set */
+    struct kl_live__map reruns;  /* the results, by the hash of their queries */
+    struct kl_map rebound_plans; /* maps a plan to the number of results that run it after they were bound again */
+    struct kl_delayed resume;    /* timer that maintains results again if there is memory for their state */
+    bool is_resuming;            /* the `resume` timer is set */
 };
 
 /* ---- results (rerun.c); on the result loop ---- */

@@ -227,6 +227,20 @@ test('a materialized result is reevaluated once per live.reevaluate_min_interval
   }
 });
 
+test('a new subscriber of a shared result does not wait for live.reevaluate_min_interval_ms', async (t) => {
+  const throttled = await Server.start({ config: { 'live.reevaluate_min_interval_ms': 60_000 } });
+  t.after(() => throttled.stop());
+  const owner = throttled.root();
+  await owner.ok('CREATE TABLE t (id INT PRIMARY KEY)');
+  for (let i = 0; i < 3; i++) {
+    await owner.ok(`INSERT INTO t VALUES (${i})`);
+    const copy = new Copy(owner, 'n', 'SELECT count(*)::INT AS n FROM t', 'auto');
+    t.after(() => copy.disconnect());
+    await copy.connect();
+    assert.deepEqual([...copy.rows.values()], [{ n: i + 1 }]);
+  }
+});
+
 describe('a subscription that the server ends receives the reason', { concurrency: false }, () => {
   let socket: Socket;
   let eve: Client;

@@ -91,6 +91,33 @@ test('one run serves all event loops, also after the first viewers have left', a
   }
 });
 
+test('viewers who join between migrations share one result', async (t) => {
+  const room = await createRoom(t);
+  const copies: Copy[] = [];
+  for (const [i, user] of users.slice(0, 5).entries()) {
+    copies.push(await room.view(user));
+    await root.ok(`CREATE TABLE unrelated${i} (id INT PRIMARY KEY)`);
+    await room.send(`after ${i}`);
+    await assertCurrent(copies);
+  }
+  const runs = await countRuns();
+  await room.send('last');
+  await assertCurrent(copies);
+  assert.ok((await countRuns()) - runs <= 2);
+});
+
+test('a plan that is bound after a migration is charged', async (t) => {
+  const room = await createRoom(t);
+  const filter = Array(600).fill('id + id * room > id - room').join(' OR ');
+  const before = await readCounter('users_memory_bytes');
+  const copy = await room.view(root, `SELECT id FROM messages WHERE room = ${room.id} AND (${filter}) LIMIT 5`);
+  const first = (await readCounter('users_memory_bytes')) - before;
+  await root.ok('CREATE TABLE unrelated (id INT PRIMARY KEY)');
+  await room.send('second');
+  await assertCurrent([copy]);
+  assert.ok((await readCounter('users_memory_bytes')) - before > 1.5 * first);
+});
+
 test('a viewer who joins during a run receives the rows of a later one', async (t) => {
   for (const point of ['live.run', 'live.result']) {
     const { sql, send, subscribe, view } = await createRoom(t);
@@ -197,7 +224,7 @@ test("a blocked event loop delays no other loop's viewers of a result that it ha
   await assertCurrent([creator, ...copies]);
 });
 
-/** Sends 100 messages, each after the previous one has arrived. Asserts that ten in a row have skipped the interval. */
+/** Sends 100 messages, each after the previous one has arrived. Asserts that some have skipped the interval. */
 async function assertEarly(send: (body: string) => Promise<unknown>, copy: Copy, padding = 0): Promise<void> {
   const times = [performance.now()];
   for (let i = 100; i < 200; i++) {
@@ -205,8 +232,10 @@ async function assertEarly(send: (body: string) => Promise<unknown>, copy: Copy,
     await copy.socket!.sync();
     times.push(performance.now());
   }
-  const fastestMs = Math.min(...times.slice(10).map((time, i) => time - times[i]));
-  assertTiming(fastestMs < 2.5 * INTERVAL_MS, `ten updates in a row took ${fastestMs} ms`);
+  const fastestMs = (count: number) => Math.min(...times.slice(count).map((time, i) => time - times[i]));
+  // Three regular runs span two intervals, and even a busy machine is faster than that once.
+  assert.ok(fastestMs(3) < 2 * INTERVAL_MS, `three updates in a row took ${fastestMs(3)} ms`);
+  assertTiming(fastestMs(10) < 2.5 * INTERVAL_MS, `ten updates in a row took ${fastestMs(10)} ms`);
 }
 
 /** Subscribes to results with a tiny output, each of whose updates hashes about `bytes`. */
