@@ -169,8 +169,9 @@ static int compare_victims(const void *left, const void *right) {
     return (sub_bytes(a) < sub_bytes(b)) - (sub_bytes(a) > sub_bytes(b));
 }
 
-/* Evicts subscriptions of an account until it keeps at most `level`. */
-static void cut_tenant(struct kl_live__memory *m, struct kl_live__tenant *t, size_t level) {
+/* Evicts subscriptions of an account until it keeps at most `level`. `has_grown` is false if other accounts have
+ * lowered the level instead. */
+static void cut_tenant(struct kl_live__memory *m, struct kl_live__tenant *t, size_t level, bool has_grown) {
     kl_autofree struct kl_live__sub **subs = kl_xmalloc(t->n_subs * sizeof(*subs));
     size_t n = 0;
     for (struct kl_live__sub *s = LIST_FIRST(&t->subs); s != NULL; s = LIST_NEXT(s, memory.link)) {
@@ -178,11 +179,12 @@ static void cut_tenant(struct kl_live__memory *m, struct kl_live__tenant *t, siz
     }
     qsort(subs, n, sizeof(*subs), compare_victims);
 
-    /* The slack applies only if the account exceeds the level even without the results that have grown. */
+    /* The slack applies unless evicting the results that have grown undoes the cause. Without it, a falling level would
+     * take the small ones first, and the large one a moment later. */
     size_t goal = level, kept = t->kept, n_chosen = 0;
     for (; kept > goal; n_chosen++) {
         KL_ASSERT(n_chosen < n);
-        if (growth_of(subs[n_chosen]) == 0) {
+        if (!has_grown || growth_of(subs[n_chosen]) == 0) {
             goal = KL_MAX(level - level / SLACK_PARTS, m->ordinary_bytes);
         }
         kept -= sub_bytes(subs[n_chosen]);
@@ -208,7 +210,7 @@ static void make_space(struct kl_live__memory *m, struct kl_live__sub *grown) {
     for (struct kl_live__tenant *t = LIST_FIRST(&m->heavy), *next; t != NULL; t = next) {
         next = LIST_NEXT(t, heavy_link);
         if (t->kept > level) {
-            cut_tenant(m, t, level);
+            cut_tenant(m, t, level, t == grown->memory.tenant);
         }
     }
     if (m->kept > m->limit && !grown->memory.is_evicted) {
