@@ -49,23 +49,28 @@ static void check_sub(struct kl_live__sub *s, int64_t *until_ns) {
     }
 }
 
-/* Lets the clients of a slot renew their claims. Each may close itself, so the others wait in a separate list. */
-static void renew_clients(struct client_list *slot) {
+/* Moves the clients of a list to their slots, and lets them renew their claims. Each may close itself. */
+static void renew_clients(struct kl_live__acting *a, struct client_list *unchecked) {
+    for (struct kl_live_client *c; (c = LIST_FIRST(unchecked)) != NULL;) {
+        LIST_REMOVE(c, slot_link);
+        LIST_INSERT_HEAD(&a->clients[kl_user_slot(kl_live__client_user(c))], c, slot_link);
+        c->ops.renew_claims(c->ops.ctx);
+    }
+}
+
+static void renew_slot(struct kl_live__acting *a, struct client_list *slot) {
     struct client_list unchecked = LIST_HEAD_INITIALIZER(unchecked);
     for (struct kl_live_client *c; (c = LIST_FIRST(slot)) != NULL;) {
         LIST_REMOVE(c, slot_link);
         LIST_INSERT_HEAD(&unchecked, c, slot_link);
     }
-    for (struct kl_live_client *c; (c = LIST_FIRST(&unchecked)) != NULL;) {
-        LIST_REMOVE(c, slot_link);
-        LIST_INSERT_HEAD(slot, c, slot_link);
-        c->ops.renew_claims(c->ops.ctx);
-    }
+    renew_clients(a, &unchecked);
 }
 
 /* Renews the claims of the subscriptions of changed users, and ends those that may no longer act as them. */
 static void check_acting(struct kl_live__hub *h) {
     struct kl_live__acting *a = h->acting;
+    renew_clients(a, &a->added);
     if (a->generation == kl_tokens_generation(tokens_of(h))) {
         return;
     }
@@ -78,7 +83,7 @@ static void check_acting(struct kl_live__hub *h) {
         if ((slot->n == 0 && LIST_EMPTY(&a->clients[i])) || kl_tokens_slot_changed_at(tokens_of(h), i) <= checked) {
             continue;
         }
-        renew_clients(&a->clients[i]);
+        renew_slot(a, &a->clients[i]);
         /* iterate backward, because the last subscription moves into the position of one that ends */
         for (size_t left = slot->n; left > 0; left = KL_MIN(left - 1, slot->n)) {
             check_sub(slot->subs[left - 1], &until_ns);
@@ -96,7 +101,9 @@ static void on_timer(struct kl_task *t) {
     }
 }
 
-/* a->generation is never newer than the claims of a new subscription, because no check runs while it is being bound. */
+/* A subscription that acts as another user has read that user's claims while it was bound, so a->generation is not
+ * newer than those. A client's own claims can be older, because its request may have waited. A client that enters the
+ * index therefore renews them at the next check, whatever the generation. */
 void kl_live__acting_add(struct kl_live__sub *s) {
     struct kl_live_client *c = s->client;
     struct kl_live__hub *h = c->hub;
@@ -112,7 +119,7 @@ void kl_live__acting_add(struct kl_live__sub *s) {
 
     struct kl_live__acting *a = h->acting;
     if (s->as_len == 0) {
-        LIST_INSERT_HEAD(&a->clients[kl_user_slot(kl_live__client_user(c))], c, slot_link);
+        LIST_INSERT_HEAD(&a->added, c, slot_link);
         return;
     }
     struct acting_slot *slot = &a->slots[kl_user_slot(kl_live__sub_as(s))];

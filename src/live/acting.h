@@ -18,6 +18,7 @@ struct kl_live__acting {
     } slots[KL_USER_SLOTS];
     /* the clients that have subscribed as themselves, and have the callback renew_claims */
     LIST_HEAD(client_list, kl_live_client) clients[KL_USER_SLOTS];
+    struct client_list added; /* those that enter `clients` at the next check */
 };
 
 /* Removes a subscription from the index. */

@@ -515,6 +515,31 @@ describe('one server', () => {
   });
 });
 
+test("a first subscription that has waited gets the claims that another client's check has passed", async (t) => {
+  const server = await Server.start({ config: { ...CONFIG, 'server.workers': 1 }, env: replaceableFaults });
+  t.after(() => server.stop());
+  const [other, scene] = [new Scene([server]), new Scene([server])];
+  t.after(() => [other, scene].forEach(({ socket }) => socket.drop()));
+  await other.begin();
+  await becomeLive(other);
+
+  // The client sends nothing else, because any further message would renew its claims.
+  await scene.begin();
+  const [copy] = scene.copies;
+  const step = await hold([server], 'live.bind', '+');
+  copy.attach(scene.socket);
+  await step.reached();
+  scene.isInputPaused = true;
+  await scene.setOrg('b');
+  await scene.write('after');
+  await other.write('noticed');
+  await other.sync();
+  await step.release();
+  await copy.untilReady();
+  await scene.sync();
+  await checkSubscriber(scene, copy, undefined);
+});
+
 describe('two groups', { tier: 'slow' }, () => {
   const nodes: Server[] = [];
   before(async () => {
