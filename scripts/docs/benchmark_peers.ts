@@ -106,7 +106,5 @@ export function peersSection(results: PeerResults, wasIdle: boolean): string[] {
     ].join('\n'),
     '### Where a live peer is better',
     lost.length > 0 ? table(['Measurement', 'Users', 'Variant', 'Best peer', 'Factor'], lost) : 'None of the results.',
-    'By default, a live query [updates 20 times per second](live-queries.md#supported-queries) after a burst. That ' +
-      'limits a busy room here, because it waits for each delivery.',
   ];
 }
