@@ -581,7 +581,7 @@ enum kl_rc kl_magic_link_is_pending(
 /* The stored form of kl_address_claim. */
 struct claim {
     struct kl_slice email, user, metadata;
-    int64_t expires_us; /* of the latest request's token; the claim lasts for RESEND_US longer, like a sign-up */
+    int64_t expires_us; /* expiry of the latest request's token; the claim lasts RESEND_US longer, like a sign-up */
 };
 
 #define CLAIM_PADDING_BYTES 13  /* between the head and the expiry */

@@ -66,7 +66,7 @@
 #define KL_LIVE__LANES 256
 /* Maximum size of a subscription's SQL in bytes. The limit is low because the event loop parses the SQL. */
 #define KL_LIVE__QUERY_MAX 65536
-#define KL_LIVE__DEFAULT_INTERVAL_MS 50 /* of reevaluate_min_interval_ms */
+#define KL_LIVE__DEFAULT_INTERVAL_MS 50 /* default value of reevaluate_min_interval_ms */
 /* A batch of initial rows ends at this size, even if it has fewer rows than the client requested. */
 #define KL_LIVE__BATCH_BYTES ((size_t)512 << 10)
 
@@ -134,7 +134,7 @@ struct kl_live__query {
 static inline bool kl_live__query_is_rerun(const struct kl_live__query *q) { return q->plan->live == NULL; }
 /* Returns why the users whom the policies admit cannot share a re-run query's result, or NULL. The caller frees it. */
 char *kl_live__query_sharing_obstacle(const struct kl_live__query *q);
-/* What binding needs. The cache belongs to the calling thread. */
+/* The context for binding a query. The cache belongs to the calling thread. */
 struct kl_live__planner {
     struct kl_engine *engine;
     struct kl_plan_cache *cache;
@@ -441,7 +441,7 @@ struct kl_live__sub_memory {
     LIST_ENTRY(kl_live__sub) link; /* entry in the tenant's subscriptions, or in hub->evicted */
     struct kl_live__plan_use *plan;
     TAILQ_ENTRY(kl_live__sub) plan_link;
-    size_t result_bytes;       /* of the result or the policy sets, if this subscription is charged for them */
+    size_t result_bytes;       /* size of the result or the policy sets, if this subscription is charged for them */
     size_t first_result_bytes; /* their size after its first run or read, from which growth is measured */
     uint32_t query_bytes;      /* includes the plan if this subscription is charged for it */
     bool is_evicted;

@@ -37,7 +37,7 @@ enum kl_live__outcome {
     KL_LIVE__FAILED,
 };
 
-/* What the result loop has reported to a member since its event loop last took a notice. */
+/* The result loop's reports to a member since its event loop last took a notice. */
 struct kl_live__notice {
     struct kl_live__update *update; /* the newest one, or NULL; counted reference */
     /* Counted references to the differences between the update of the previous notice and `update`, oldest first. */
@@ -56,7 +56,7 @@ void kl_live__notice_clear(struct kl_live__notice *n); /* Releases the contents,
 
 struct kl_live__member {
     /* These fields are constant. */
-    struct kl_live__hub *hub; /* of the subscription */
+    struct kl_live__hub *hub; /* the subscription's hub */
     struct kl_live__result_loop *host;
     struct kl_live__query *query; /* counted reference */
     bool was_started;             /* the subscription had sent rows before it created this member */
@@ -81,7 +81,7 @@ struct kl_live__member {
     struct kl_live__rerun *rerun; /* NULL before `join`, and after an outcome */
     TAILQ_ENTRY(kl_live__member) rerun_link;
     struct kl_live__rows *base; /* rows with which the first run is compared, or NULL; `join` takes the reference */
-    struct kl_live__run_queue *queue; /* of `user`, from `join` to `leave` */
+    struct kl_live__run_queue *queue; /* the run queue of `user`, from `join` to `leave` */
     struct kl_live__viewer *viewer;   /* NULL unless the query has viewers; the result owns it */
     bool awaits_next_run;             /* it has joined during the current run */
     bool has_result;                  /* it has been sent an update */

@@ -23,9 +23,9 @@
 
 #define ORDINARY_PARTS 512 /* an ordinary account keeps at most this fraction of the budget, or ORDINARY_MIN */
 #define ORDINARY_MIN ((size_t)512 << 10)
-#define TARGET_PERCENT 62   /* of the budget; above it, heavy accounts lose subscriptions */
-#define ADMITTED_PERCENT 75 /* of the budget and of a user's share; the rest remains for growth and for requests */
-#define OPTIONAL_PERCENT 50 /* of the budget and of a user's share, for the maintained state of heavy accounts */
+#define TARGET_PERCENT 62   /* part of the budget; above it, heavy accounts lose subscriptions */
+#define ADMITTED_PERCENT 75 /* part of the budget and of a user's share; the rest is for growth and requests */
+#define OPTIONAL_PERCENT 50 /* part of the budget and of a user's share, for the maintained state of heavy accounts */
 #define SLACK_PARTS 16 /* an eviction frees this fraction of the level in addition, so that it is not repeated soon */
 #define NO_BUDGET_BYTES (SIZE_MAX / 2)
 

@@ -134,7 +134,7 @@ struct kl_live__reads {
 struct kl_live__watch {
     struct kl_shard_call call; /* request to the writer thread to begin, update or end the watch */
     struct kl_task reply;
-    struct kl_live__hub *hub; /* of the result loop */
+    struct kl_live__hub *hub; /* the result loop's hub */
     struct kl_live__rerun *rerun;
     uint32_t table_id;
     struct kl_slice user;

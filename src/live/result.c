@@ -27,7 +27,7 @@ struct kl_live__result {
     const struct kl_live_layout *next_layout;
     const struct kl_live_order *next_order;
     size_t n_next_order;
-    struct kl_live__schema *schema; /* of the latest run; counted reference, or NULL */
+    struct kl_live__schema *schema; /* the latest run's schema; counted reference, or NULL */
     struct kl_buf text, rows;       /* text and row descriptors of the rows that the sink has received */
     int seq_column;                 /* the output column with the row's _seq, or -1 */
     struct kl_buf origins;          /* for each row of the run, its position in `last` (uint32_t), or NEW_ROW */

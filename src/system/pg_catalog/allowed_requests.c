@@ -28,7 +28,7 @@ struct binding {
     struct kl_type *types; /* the inferred types of the parameters */
     struct kl_val *vals;
     size_t n_params;
-    size_t number;                  /* of the current statement, starting at 1 */
+    size_t number;                  /* position of the current statement, starting at 1 */
     struct kl_buf columns, omitted; /* the elements of those arrays */
 };
 
