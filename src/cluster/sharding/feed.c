@@ -6,7 +6,7 @@
  * A request confirms the entries up to its position. Group 0 retains the newest confirmed entries, because
  * --cluster-recover can move a group back. The limit is a size, because an outage can last for any time. */
 #include "cluster/sharding/internal.h"
-#include "commit/filter.h"
+#include "modules/users/users.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/due/groups.h"
@@ -264,24 +264,61 @@ static enum kl_rc next_entry(struct fetch *f, struct kl__feed_position at, bool 
     }
 }
 
-/* Returns true if the operations from `first` on change only rows and their due keys. The code that applies a log entry
- * compares other records with their state before the entry, so two commits that change them must not be merged. */
-static bool can_merge(const struct kl_batch *b, size_t first) {
-    for (size_t i = first; i < kl_batch_count(b); i++) {
+/* The properties of feed entries that decide whether they can share a commit. */
+enum {
+    HAS_ROWS = 1,
+    CHANGES_ACCESS = 2, /* it invalidates cached credentials or ends sessions */
+    NEEDS_OWN_COMMIT = 4,
+};
+
+/* The code that applies a log entry compares most records with their state before the entry, so two commits that change
+ * them must not be merged. Accounts and sessions are the exception; see compare_user in modules/users/module.c. */
+static unsigned classify_op(struct kl_engine *e, const struct kl_op *op) {
+    if (op->kind == KL_OP_RANGE || op->cf == KL_CF_SEG) {
+        return NEEDS_OWN_COMMIT;
+    }
+    if (op->cf != KL_CF_META) {
+        return HAS_ROWS;
+    }
+    switch (op->key.len > 0 ? (uint8_t)op->key.ptr[0] : 0) {
+    case KL_META_DUE:
+    case KL_META_EMAIL:
+    case KL_META_DIRECTORY:
+    case KL_META_AGENT_TOKEN: /* it has no copy in memory */
+        return 0;
+    case KL_META_USER:
+        return kl__user_op_invalidates(e, op) ? CHANGES_ACCESS : 0;
+    case KL_META_REVOKED:
+        return op->kind == KL_OP_PUT ? CHANGES_ACCESS : 0;
+    case KL_META_LOGIN:
+        return CHANGES_ACCESS;
+    default:
+        return kl__cursors_is_account_record(op) ? CHANGES_ACCESS : NEEDS_OWN_COMMIT;
+    }
+}
+
+/* Returns the properties of the operations from `first` on. */
+static unsigned classify_entry(struct kl_engine *e, const struct kl_batch *b, size_t first) {
+    unsigned properties = 0;
+    for (size_t i = first; i < kl_batch_count(b) && (properties & NEEDS_OWN_COMMIT) == 0; i++) {
         struct kl_op op;
         kl_batch_op(b, i, &op);
-        if (op.kind == KL_OP_RANGE || op.cf == KL_CF_SEG ||
-            (op.cf == KL_CF_META && !kl_op_has_kind(&op, KL_META_DUE))) {
-            return false;
-        }
+        properties |= classify_op(e, &op);
     }
-    return true;
+    return properties;
+}
+
+/* Returns true if an entry can join the commit of earlier ones. Caches are invalidated only after a commit, so a user
+ * who has lost access could briefly read the later rows of the same commit. Those would also delay the revocation. */
+static bool can_merge(unsigned earlier, unsigned next) {
+    return (next & NEEDS_OWN_COMMIT) == 0 && ((earlier & CHANGES_ACCESS) == 0 || (next & HAS_ROWS) == 0);
 }
 
 enum kl_rc kl__feed_fetch(
     struct kl_engine *e, struct kl__feed_position *at, uint64_t last, struct kl_batch *out, struct kl_err *err) {
     struct fetch f = {.engine = e};
     enum kl_rc rc = KL_OK;
+    unsigned merged = 0;
     kl_buf_init(&f.entry, ENTRY_MAX);
 
     /* Only the first entry may send requests, because a request confirms all earlier entries. */
@@ -295,14 +332,15 @@ enum kl_rc kl__feed_fetch(
         }
 
         /* An entry that is rolled back does not advance *at, so the next call fetches it again, as its first. */
-        bool is_alone = !kl__is_joining(e) && !can_merge(out, first);
-        if (rc != KL_OK || (is_alone && !is_first)) {
+        unsigned next = kl__is_joining(e) ? 0 : classify_entry(e, out, first);
+        if (rc != KL_OK || (!is_first && !can_merge(merged, next))) {
             kl_batch_rollback(out);
             break;
         }
         kl_batch_release_save_point(out);
         *at = kl__feed_next(*at, kl_buf_view(&f.entry), seq);
-        if (is_alone) {
+        merged |= next;
+        if (merged & NEEDS_OWN_COMMIT) {
             break;
         }
     }

@@ -103,26 +103,46 @@ static void add_change(struct kl__replicated *r, struct kl_slice user, uintptr_t
     kl_map_put(r->pending, user, (void *)((uintptr_t)kl_map_get(r->pending, user) | flags));
 }
 
-/* Compares a user record with its previous version to decide whether sessions must end or be refreshed. A login also
- * rewrites the record, but requires no action. */
-static enum kl_rc apply_user(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
+/* Compares a user record with the stored one to decide whether sessions must end or be refreshed. A login also
+ * rewrites the record, but requires no action.
+ *
+ * A log entry can change a record several times (cluster/sharding/feed.c). Each effect must therefore depend only on
+ * whether a property differs: if two successive versions differ in it, one of them also differs from the stored one. */
+static enum kl_rc compare_user(
+    struct kl_engine *e, const struct kl_op *op, struct kl_arena *arena, uintptr_t *ret, struct kl_err *err) {
     struct kl_slice id = kl_slice_from(op->key, 1);
     struct kl_user old, now = {0};
-    enum kl_rc rc = kl_user_get(r->engine->options.store, id, r->scratch, &old, err);
+    enum kl_rc rc = kl_user_get(e->options.store, id, arena, &old, err);
     KL_TRY(kl_ignore_missing(rc));
     if (op->value.ptr != NULL) {
         KL_TRY(kl_user_decode(id, op->value, &now, err));
     }
-    if ((rc == KL_OK && kl__is_usable_admin(&old)) != kl__is_usable_admin(&now)) {
-        add_change(r, id, ADMIN_CHANGED);
-    }
+    *ret = (rc == KL_OK && kl__is_usable_admin(&old)) != kl__is_usable_admin(&now) ? ADMIN_CHANGED : 0;
     if (rc == KL_OK && (op->value.ptr == NULL || now.token_epoch != old.token_epoch)) {
-        add_change(r, id, CACHE_INVALID | SESSIONS_END);
+        *ret |= CACHE_INVALID | SESSIONS_END;
     } else if (rc == KL_OK && (now.auth_type != old.auth_type || !kl_slice_eq(now.email, old.email) ||
                                   !kl_slice_eq(now.app_metadata, old.app_metadata) ||
                                   !kl_slice_eq(now.user_metadata, old.user_metadata) ||
-                                  kl__quota_limit(r->engine, &now) != kl__quota_limit(r->engine, &old))) {
-        add_change(r, id, CACHE_INVALID);
+                                  kl__quota_limit(e, &now) != kl__quota_limit(e, &old))) {
+        *ret |= CACHE_INVALID;
+    }
+    return KL_OK;
+}
+
+bool kl__user_op_invalidates(struct kl_engine *e, const struct kl_op *op) {
+    struct kl_arena arena;
+    uintptr_t effects;
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc = compare_user(e, op, &arena, &effects, &(struct kl_err){0});
+    kl_arena_deinit(&arena);
+    return rc != KL_OK || (effects & CACHE_INVALID) != 0;
+}
+
+static enum kl_rc apply_user(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
+    uintptr_t effects;
+    KL_TRY(compare_user(r->engine, op, r->scratch, &effects, err));
+    if (effects != 0) {
+        add_change(r, kl_slice_from(op->key, 1), effects);
     }
     return KL_OK;
 }

@@ -59,6 +59,9 @@ bool kl_engine_needs_setup(struct kl_engine *e);
 bool kl_engine_is_in_use(struct kl_engine *e);
 /* Returns true if the account is an administrator's and can log in with a password. */
 bool kl__is_usable_admin(const struct kl_user *u);
+/* Returns true if committing an operation on a user record invalidates the user's cached credentials, or if the records
+ * cannot be compared. Reads the store, on any thread. */
+bool kl__user_op_invalidates(struct kl_engine *e, const struct kl_op *op);
 /* Recomputes the flag that kl_engine_needs_setup reads. Called at startup, and after a commit that changes
  * kl__is_usable_admin for an account. Scans the accounts only if root has no password. May be called from any
  * thread. */

@@ -140,6 +140,16 @@ void kl__cursors_on_account_change(struct kl_engine *e, struct kl_slice user) {
     put_floor(meta->batch, GLOBAL, account_id(user), meta->last_seq);
 }
 
+bool kl__cursors_is_account_record(const struct kl_op *op) {
+    if (!kl_op_has_kind(op, KL_META_GC_HORIZON) || op->key.len != KEY_BYTES) {
+        return false;
+    }
+    struct kl_reader key;
+    kl_reader_init(&key, kl_slice_from(op->key, 1));
+    uint32_t id = kl_read_be32(&key);
+    return id >= ACCOUNT_IDS && id < ARRIVAL_IDS;
+}
+
 void kl__cursors_on_shard_arrival(struct kl_batch *b, uint16_t shard, int64_t seq) {
     put_floor(b, LOCAL, ARRIVAL_IDS + shard, seq);
 }

@@ -59,6 +59,8 @@ void kl__cursors_put_local_floor(struct kl_batch *b, uint32_t table, int64_t seq
 
 /* Invalidates the user's cursors in the metadata shard's batch. */
 void kl__cursors_on_account_change(struct kl_engine *e, struct kl_slice user);
+/* Returns true for an operation on the record of an account. Any thread. */
+bool kl__cursors_is_account_record(const struct kl_op *op);
 /* Records that a shard arrives at `seq`. Its source's local records of accounts are unknown, but are below that. */
 void kl__cursors_on_shard_arrival(struct kl_batch *b, uint16_t shard, int64_t seq);
 /* Begins a new history in a commit of group 0. Returns its _seq, which the commit's highest _seq must not be below.
