@@ -181,7 +181,7 @@ struct kl__pull {
     uint8_t cf;                    /* KL_CF_COUNT after the last key */
     struct kl_key from;
 };
-/* Adds the next KL__SHARDING_PAGE_BYTES of this node's keys to the batch, and advances the position. */
+/* Adds the next page of this node's keys to the batch, and advances the position. */
 enum kl_rc kl__pull_read(
     struct kl_engine *e, struct kl_snapshot *snap, struct kl__pull *pull, struct kl_batch *out, struct kl_err *err);
 /* Appends the position to a message. */

@@ -16,6 +16,7 @@
 
 #define FROZEN_MS 2000
 #define PROGRESS_MS 1000
+#define CLOSE_MS 20 /* after a longer pause, the copy catches up again before the shard is frozen */
 #define SMALL_BYTES ((size_t)256 << 10) /* after a response below this size, the rest can be copied while frozen */
 
 struct copy {
@@ -96,6 +97,7 @@ static enum kl_rc copy_keys(struct copy *c, struct kl_err *err) {
     int64_t paged_ms = kl_clock_mono_ms();
     while (c->pull.cf < KL_CF_COUNT || !c->is_close) {
         int64_t next_ms = kl_clock_mono_ms();
+        bool has_page = c->pull.cf < KL_CF_COUNT;
         KL_TRY(pull_more(c, err));
         KL_TRY(kl__check_disk_space(c->engine, err));
         KL_TRY(kl_fault_check("move.pulled", err));
@@ -104,9 +106,12 @@ static enum kl_rc copy_keys(struct copy *c, struct kl_err *err) {
         KL_TRY(kl_fault_check("move.copy", err));
 
         /* Progress reports keep group 0 from aborting the move, so a copy that never catches up must stop by itself. */
-        if (c->pull.cf < KL_CF_COUNT) {
-            next_ms += (int64_t)(c->response.len * 1000 / c->engine->options.sharding.move_bytes_per_sec);
+        if (has_page) {
+            uint64_t rate = c->engine->options.sharding.move_bytes_per_sec;
+            int64_t page_ms = (int64_t)((c->response.len * 1000 + rate / 2) / rate);
+            next_ms += page_ms;
             paged_ms = next_ms;
+            c->is_close &= page_ms < CLOSE_MS;
         } else if (next_ms - paged_ms > KL__MOVE_STALL_MS) {
             return kl_fail(err, KL_E_TIMEOUT, "the shard changes faster than it can be copied");
         }

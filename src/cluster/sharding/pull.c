@@ -5,6 +5,8 @@
 #include "storage/writer/handover.h"
 
 #define KEYS_MAX 100000 /* keys that one page examines, including those with another placement */
+/* The target of a move commits each page on its writer thread, for which its other users wait meanwhile. */
+#define SHARD_PAGE_BYTES ((size_t)128 << 10)
 
 /* Returns the next key that may have the placement, given a key that does not, or an empty slice to step instead. */
 static struct kl_slice skip_to(const struct kl__pull *pull, struct kl_slice key, struct kl_key *out) {
@@ -19,6 +21,7 @@ static struct kl_slice skip_to(const struct kl__pull *pull, struct kl_slice key,
 
 enum kl_rc kl__pull_read(
     struct kl_engine *e, struct kl_snapshot *snap, struct kl__pull *pull, struct kl_batch *out, struct kl_err *err) {
+    const size_t page_bytes = pull->placement.kind == KL_PLACED_SHARD ? SHARD_PAGE_BYTES : KL__SHARDING_PAGE_BYTES;
     size_t bytes = 0, n_keys = 0;
     for (; pull->cf < KL_CF_COUNT; pull->cf++, pull->from.len = 0) {
         const struct kl_iter_options options = {.cf = pull->cf, .snap = snap, .reads_once = true};
@@ -27,7 +30,7 @@ enum kl_rc kl__pull_read(
             const struct kl_slice key = kl_iter_key(it);
 
             /* The next page starts at this key, so a page can end only at a key that fits into the position. */
-            bool is_full = bytes >= KL__SHARDING_PAGE_BYTES || n_keys >= KEYS_MAX;
+            bool is_full = bytes >= page_bytes || n_keys >= KEYS_MAX;
             if (is_full && key.len <= sizeof(pull->from.data)) {
                 pull->from.len = 0;
                 kl_key_append(&pull->from, key);
