@@ -168,6 +168,33 @@ static void bind_later_pieces(struct kl__ddl *d) {
     }
 }
 
+static bool adds_unvalidated_constraint(const struct kl_alter *a) {
+    return (a->op == KL_ALTER_ADD_CHECK && a->not_valid) ||
+           (a->op == KL_ALTER_ADD_FOREIGN_KEY && a->foreign_key->rules.not_valid);
+}
+
+/* Returns true if the commit of a transaction must validate the rows of the statement's table. For other groups, that
+ * means a scan, which a NOT VALID constraint must not need. */
+static bool is_validated_at_commit(struct kl_engine *e, const struct kl_plan *p) {
+    if (p->kind != KL_PLAN_ALTER_TABLE || !kl__ddl_alter_checks_rows(p)) {
+        return false;
+    }
+    return !adds_unvalidated_constraint(p->alter) || !kl__table_spans_groups(e, p->table);
+}
+
+/* Returns true if the statement will have an index built in other groups. With IF NOT EXISTS, it may do nothing. */
+static bool indexes_other_groups(struct kl_engine *e, const struct kl_plan *p) {
+    return p->kind == KL_PLAN_CREATE_INDEX && !p->if_not_exists && kl__table_spans_groups(e, p->table);
+}
+
+/* Returns true if a statement of a transaction is known to need the other groups, now or at the commit. */
+static bool needs_other_groups(struct kl_engine *e, const struct kl_plan *p) {
+    if (is_validated_at_commit(e, p) || kl__backfill_concerns(p)) {
+        return p->table != NULL && kl__table_spans_groups(e, p->table);
+    }
+    return indexes_other_groups(e, p);
+}
+
 /* Runs a statement in the open transaction. If the statement depends on existing rows, first starts recording
  * concurrent writes to the tables involved, so that the commit can validate them. */
 static enum kl_rc run_locked(struct kl__ddl *d) {
@@ -175,7 +202,7 @@ static enum kl_rc run_locked(struct kl__ddl *d) {
     struct kl__workspace *ws = d->run->open->ws;
     bind_later_pieces(d);
     bool forbids_writes = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
-    bool checks_rows = forbids_writes || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(p));
+    bool checks_rows = forbids_writes || is_validated_at_commit(d->run->engine, p);
     KL_TRY(kl__ddl_check_foreign_rows(d->run, d->stmt, d->run->err));
     KL_TRY(kl__backfill_check_migration(d->run, d->stmt, d->run->err));
     KL_TRY(kl__backfill_check(d->run, p, d->run->err));
@@ -236,6 +263,18 @@ static void run_in_transaction(struct kl__ddl *d) {
         kl__run_wait_for_lock(r, run_after_wait);
     } else {
         kl__locks_end_statement(r->ctx.locker);
+        kl__ddl_finish(d, rc);
+    }
+}
+
+/* Waits for the groups that the statement needs before it takes a lock, for which their users would wait too. */
+static void start_in_transaction(struct kl__ddl *d) {
+    struct kl__run *r = d->run;
+    bool needs_groups = !kl__lock_is_waiting(r->ctx.locker) && needs_other_groups(r->engine, d->stmt->bound.plan);
+    enum kl_rc rc = needs_groups ? kl__await_groups_for_rows(r, r->err) : KL_OK;
+    if (rc == KL_OK) {
+        run_in_transaction(d);
+    } else {
         kl__ddl_finish(d, rc);
     }
 }
@@ -322,8 +361,13 @@ static void start_alone(struct kl__ddl *d) {
     }
 }
 
-static void start_for_service(struct kl__ddl *d) {
-    enum kl_rc rc = kl__ddl_check_foreign_rows(d->run, d->stmt, d->run->err);
+/* Makes the checks that may block, and then starts a statement outside a transaction. */
+static void start_after_checks(struct kl__ddl *d) {
+    struct kl__run *r = d->run;
+    enum kl_rc rc = indexes_other_groups(r->engine, d->stmt->bound.plan) ? kl__await_groups_for_rows(r, r->err) : KL_OK;
+    if (rc == KL_OK) {
+        rc = kl__ddl_check_foreign_rows(r, d->stmt, r->err);
+    }
     if (rc == KL_OK) {
         start_alone(d);
     } else {
@@ -338,9 +382,9 @@ void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
     }
     place_temporary(r, s);
     if (r->open != NULL) {
-        kl__ddl_to_pool(d, run_in_transaction);
-    } else if (kl__ddl_may_affect_foreign_rows(s)) {
-        kl__ddl_to_pool(d, start_for_service);
+        kl__ddl_to_pool(d, start_in_transaction);
+    } else if (kl__ddl_may_affect_foreign_rows(s) || indexes_other_groups(r->engine, s->bound.plan)) {
+        kl__ddl_to_pool(d, start_after_checks);
     } else {
         start_alone(d);
     }

@@ -86,6 +86,7 @@ const struct kl__task_kind kl__validate_task = {.name = KL__VALIDATE_TASK, .run 
 
 enum kl_rc kl__validate_alter(struct kl__ddl *d, struct kl_err *err) {
     struct kl_engine *e = d->run->engine;
+    KL_TRY(kl__await_groups_for_rows(d->run, err));
     struct kl_alter a = *d->stmt->bound.plan->alter;
     struct kl_catalog *fork = kl_catalog_fork(d->catalog);
     struct kl_batch *unused = kl_batch_new(e->options.store);

@@ -7,14 +7,22 @@
 
 #include "catalog/sequence.h"
 #include "catalog/user_type.h"
+#include "request/lock_wait.h"
 #include "sql/exec/exec.h"
 #include "sql/plan/grant.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/locks/mirror.h"
 #include "txn/group_locks.h"
 #include "txn/open.h"
 
-/* Returns true if other Raft groups may have transactions that write the table. */
-static bool has_remote_writers(struct kl_engine *e, const struct kl_table *t) {
+#include <unistd.h>
+
+/* Time for which a table stays locked in some groups while its lock in another one is awaited. On a single server,
+ * writers pass a waiting DDL statement after the same time. */
+#define PATIENCE_MS 1000
+#define POLL_MS 2
+
+bool kl__table_spans_groups(struct kl_engine *e, const struct kl_table *t) {
     if (!kl__has_other_groups(e) || t->type != KL_TABLE_USER || kl_temporary_number(kl_slice_str(t->ns)) != 0) {
         return false;
     }
@@ -23,33 +31,72 @@ static bool has_remote_writers(struct kl_engine *e, const struct kl_table *t) {
     return committed != NULL;
 }
 
-/* Acquires a lock on the whole table. All lockers visit the groups in the same order, so that they cannot deadlock on
- * one table. */
+/* Locks the table in this group, and blocks for at most remote->patience_ms. Returns KL_E_AGAIN after that time. */
+static enum kl_rc lock_here(struct kl__run *r, struct kl__lock lock, const struct kl__group_lock *remote) {
+    struct kl__locker *me = r->ctx.locker;
+    const int64_t until_ms = kl_clock_mono_ms() + remote->patience_ms;
+    while (kl__lock_acquire(me, lock) != KL_OK) {
+        KL_TRY(kl__lock_enqueue(me, 0, r->err));
+        while (!kl__lock_poll(me, NULL, NULL)) {
+            KL_TRY(kl__check_lock_wait(r, kl_clock_mono_ms() - remote->since_ms, r->err));
+            if (kl_clock_mono_ms() >= until_ms) {
+                return KL_E_AGAIN;
+            }
+            usleep(POLL_MS * 1000);
+        }
+    }
+    return KL_OK;
+}
+
+/* Locks the table in remote->group, which may take any time, and then in the others. If one of those takes too long,
+ * returns KL_E_AGAIN with its number in remote->group. */
+static enum kl_rc lock_in_turn(struct kl__run *r, struct kl__lock lock, struct kl__group_lock *remote) {
+    struct kl_engine *e = r->engine;
+    const uint16_t first = remote->group, own = kl__own_group(e);
+    remote->patience_ms = 0;
+    KL_TRY(first == own ? kl__lock_acquire(r->ctx.locker, lock) : kl__lock_in_group(e, r->ctx.locker, remote, r->err));
+
+    /* The random part keeps two statements that wait for each other from starting again together. */
+    remote->patience_ms = PATIENCE_MS - (int64_t)kl_random_below(PATIENCE_MS / 4);
+    for (remote->group = 0; remote->group < KL_RAFT_GROUPS_MAX; remote->group++) {
+        if (remote->group != first && remote->group == own) {
+            KL_TRY(lock_here(r, lock, remote));
+        } else if (remote->group != first && kl__group_is_active(e, remote->group)) {
+            KL_TRY(kl__lock_in_group(e, r->ctx.locker, remote, r->err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Acquires a lock on the whole table. A long wait in one group holds the table in no other one, whose users would
+ * otherwise wait too. Two lockers therefore cannot deadlock on one table either. */
 static enum kl_rc lock_everywhere(struct kl__run *r, const struct kl_table *t, struct kl__lock lock, bool is_nowait) {
     struct kl_engine *e = r->engine;
-    if (!has_remote_writers(e, t)) {
+    if (!kl__table_spans_groups(e, t)) {
         return kl__lock_acquire(r->ctx.locker, lock);
     }
     if (!kl_pool_may_wait()) {
         return KL_E_NEEDS_POOL;
     }
 
-    struct kl__group_lock remote = {.table = t->id,
+    struct kl__group_lock remote = {.group = kl__own_group(e),
+        .table = t->id,
         .mode = lock.mode,
         .is_optional = lock.is_optional,
         .is_nowait = is_nowait,
+        .since_ms = kl_clock_mono_ms(),
         .timeout_ms = r->request->lock_timeout_ms,
         .until = &r->ctx.until};
-    enum kl_rc rc = KL_OK;
+    enum kl_rc rc;
     kl_pool_wait_begin();
     r->query.waits = true;
-    for (; rc == KL_OK && remote.group < KL_RAFT_GROUPS_MAX; remote.group++) {
-        if (remote.group == kl__own_group(e)) {
-            rc = kl__lock_acquire(r->ctx.locker, lock);
-        } else if (kl__group_is_active(e, remote.group)) {
-            rc = kl__lock_in_group(e, r->ctx.locker, &remote, r->err);
+    do {
+        const size_t n_locks = kl__locks_count_before(r->ctx.locker, lock);
+        rc = lock_in_turn(r, lock, &remote);
+        if (rc != KL_OK && rc != KL_E_LOCKED) {
+            kl__locks_release_after(r->ctx.locker, n_locks);
         }
-    }
+    } while (rc == KL_E_AGAIN);
     r->query.waits = false;
     kl_pool_wait_end();
     return rc;

@@ -8,6 +8,8 @@
  * function again. It may wait for writer threads in an open transaction, and for other Raft groups. Outside the query
  * pool, it returns KL_E_NEEDS_POOL instead. */
 enum kl_rc kl__lock_tables(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
+/* Returns true if other Raft groups may have rows of the table, and transactions that write it. Any thread. */
+bool kl__table_spans_groups(struct kl_engine *e, const struct kl_table *t);
 /* Waits for the pending batches that began without locks before the request took its own. An attempt must call it
  * before its snapshot, which is assumed to contain the commits of all previous holders of the locks that it starts
  * with. Returns KL_E_NEEDS_POOL instead of waiting on an event loop. */

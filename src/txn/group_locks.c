@@ -380,17 +380,22 @@ static enum kl_rc try_lock(
 
 /* ---- the interface ---- */
 
-static bool is_available(struct kl_engine *e, uint16_t group) {
+static bool is_online(struct kl_engine *e, uint16_t group) {
     struct kl__group_status status;
     kl__group_status(e, group, &status);
     return kl__group_is_active(e, group) && !status.is_suspended && !kl__group_is_silent(e, group);
+}
+
+/* DDL is safe without its locks, because validation detects its conflicts. LOCK TABLE has no such safeguard. */
+static bool needs_lock(struct kl_engine *e, const struct kl__group_lock *lock) {
+    return is_online(e, lock->group) && (!lock->is_optional || kl__group_is_timely(e, lock->group));
 }
 
 enum kl_rc kl__lock_in_group(
     struct kl_engine *e, struct kl__locker *me, const struct kl__group_lock *lock, struct kl_err *err) {
     struct kl__group_locks *all = e->txn->group_locks;
     const int64_t since_ms = kl_clock_mono_ms();
-    while (is_available(e, lock->group)) {
+    for (int64_t responded_ms = since_ms; needs_lock(e, lock);) {
         pthread_mutex_lock(&all->leases_lock);
         enum kl_rc rc = try_lock(all, me, lock, err);
         pthread_mutex_unlock(&all->leases_lock);
@@ -399,11 +404,18 @@ enum kl_rc kl__lock_in_group(
         }
 
         kl_err_clear(err);
-        int64_t waited_ms = kl_clock_mono_ms() - since_ms;
+        const int64_t now_ms = kl_clock_mono_ms(), waited_ms = now_ms - since_ms;
+        responded_ms = rc == KL_E_LOCKED ? now_ms : responded_ms;
+        if (now_ms - responded_ms >= KL__GROUP_LATE_MS) {
+            kl__group_set_stalled(e, lock->group);
+        }
+        if (!lock->is_optional && is_online(e, lock->group)) {
+            KL_TRY(kl__group_check_timely(e, lock->group, err));
+        }
         if (rc == KL_E_LOCKED && lock->is_nowait && waited_ms >= NOWAIT_MS) {
             return rc;
         }
-        if (lock->timeout_ms > 0 && waited_ms >= lock->timeout_ms) {
+        if (lock->timeout_ms > 0 && now_ms - lock->since_ms >= lock->timeout_ms) {
             return kl_fail_state(
                 err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout");
         }
@@ -411,9 +423,24 @@ enum kl_rc kl__lock_in_group(
             return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
         }
         KL_TRY(kl_deadline_check(lock->until, err));
+        if (lock->patience_ms > 0 && waited_ms >= lock->patience_ms) {
+            return KL_E_AGAIN;
+        }
         usleep((useconds_t)KL_MIN(1 + waited_ms / 4, (int64_t)POLL_MAX_MS) * 1000);
     }
     return KL_OK;
+}
+
+bool kl__holds_group_locks(struct kl_engine *e, const struct kl__locker *me) {
+    struct kl__group_locks *all = e->txn->group_locks;
+    bool holds = false;
+    pthread_mutex_lock(&all->leases_lock);
+    for (struct lease *l = all->leases; l != NULL && !holds; l = l->next) {
+        drop_released(e, l);
+        holds = l->locker == me && l->n_claims > 0;
+    }
+    pthread_mutex_unlock(&all->leases_lock);
+    return holds;
 }
 
 struct kl__group_locks *kl__group_locks_new(struct kl_engine *e) {

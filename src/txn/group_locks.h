@@ -24,13 +24,18 @@ struct kl__group_lock {
     enum kl_lock_mode mode;
     bool is_optional; /* as in struct kl__lock */
     bool is_nowait;
-    int64_t timeout_ms; /* the lock timeout, or 0 */
+    int64_t since_ms;    /* monotonic time at which the statement began to lock the table in any group */
+    int64_t timeout_ms;  /* the lock timeout, or 0 */
+    int64_t patience_ms; /* limits the wait in this group; 0 for no limit */
     const struct kl_deadline *until;
 };
-/* Locks a whole table in another group for `me`, and does nothing if the group is unavailable. Returns KL_E_LOCKED only
- * if is_nowait is set, and KL_E_CONFLICT for a deadlock. Blocks. */
+/* Locks a whole table in another group for `me`, and does nothing if the group is offline. If it is late
+ * (kl__group_check_timely), an optional lock is skipped too, and any other fails unless it is granted at once. Returns
+ * KL_E_LOCKED only if is_nowait is set, KL_E_AGAIN after patience_ms, and KL_E_CONFLICT for a deadlock. Blocks. */
 enum kl_rc kl__lock_in_group(
     struct kl_engine *e, struct kl__locker *me, const struct kl__group_lock *lock, struct kl_err *err);
+/* Returns true if `me` holds or awaits a lock in another group. */
+bool kl__holds_group_locks(struct kl_engine *e, const struct kl__locker *me);
 
 extern const struct kl_peer_source kl__group_locks_service;
 

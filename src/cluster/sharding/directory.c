@@ -99,10 +99,6 @@ static enum kl_rc read_directory(struct kl_engine *e, struct kl_reader *r, bool 
         if (group < KL_RAFT_GROUPS_MAX && group != kl__own_group(e) && s.n_nodes > 0 &&
             (replaces || !kl__has_addresses(e, group))) {
             kl__group_status_set(e, group, &s);
-            if (group == 0 && e->sharding->feed_position >= e->sharding->layer->awaited_position) {
-                e->sharding->layer->awaited_ms = s.reported_ms;
-                e->sharding->layer->awaited_position = s.feed_position;
-            }
         }
     }
     return KL_OK;

@@ -47,9 +47,6 @@ struct kl__sharding_layer {
     struct kl__retained_feed retained;
     struct kl__moves moves;
     struct kl__tasks tasks;
-    /* A feed position that group 0 has reported, and when. It is replaced once this node has reached it. */
-    _Atomic uint64_t awaited_position;
-    _Atomic int64_t awaited_ms;
 
     /* The following fields are protected by e->sharding->lock. Waiting threads use e->sharding->changed. */
     pthread_t threads[8];

@@ -84,9 +84,7 @@ void kl_move_stats(struct kl_engine *e, struct kl_move_stats *ret) {
     const struct kl__moves *moves = &e->sharding->layer->moves;
     *ret = (struct kl_move_stats){.completed = moves->n_completed, .aborted = moves->n_aborted};
     kl_histogram_add(&moves->pause_ns, &ret->pause_ns);
-    if (e->sharding->feed_position < e->sharding->layer->awaited_position) {
-        ret->feed_lag_ms = kl_clock_mono_ms() - e->sharding->layer->awaited_ms;
-    }
+    ret->feed_lag_ms = kl__group_feed_lag_ms(e, kl__own_group(e));
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
         ret->shards += kl__owns_shard(e, (uint16_t)shard);
     }

@@ -16,7 +16,7 @@
 
 #define FROZEN_MS 2000
 #define PROGRESS_MS 1000
-#define CLOSE_MS 20 /* after a longer pause, the copy catches up again before the shard is frozen */
+#define CLOSE_MS 20                     /* after a longer pause, the copy catches up again before the shard is frozen */
 #define SMALL_BYTES ((size_t)256 << 10) /* after a response below this size, the rest can be copied while frozen */
 
 struct copy {

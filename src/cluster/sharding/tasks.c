@@ -8,7 +8,7 @@
 #define WAIT_MS 100     /* time for which a request waits for the result */
 #define CALL_MS 3000    /* timeout of a request */
 #define DEFER_MS 1000   /* delay of a job that waits for an unavailable group */
-#define OUTAGE_MS 30000 /* a statement fails if a group is unavailable for this long */
+#define OUTAGE_MS 30000 /* a statement that is not urgent fails if a group is unavailable for this long */
 #define SWEEP_MS 200
 #define NUMBER_END 9 /* offset of the end of a record's number */
 
@@ -90,7 +90,9 @@ struct run {
     struct kl_engine *engine;
     const struct kl__task_request *request;
     uint64_t number;
-    int64_t first_id; /* identifies the term in which the task began */
+    uint64_t position; /* the feed position that a group needs; a group that lags would never reach a moving one */
+    int64_t first_id;  /* identifies the term in which the task began */
+    int64_t failing_ms[KL_RAFT_GROUPS_MAX]; /* when the first of a group's consecutive failed calls began, or 0 */
     bool has_reported[KL_RAFT_GROUPS_MAX];
     struct report {
         uint32_t identity, n_recoveries; /* of the group when it reported */
@@ -143,6 +145,8 @@ static enum kl_rc put_record(struct kl_engine *e, struct kl_batch *b, void *ctx,
     return rc;
 }
 
+static bool is_outage(enum kl_rc rc) { return rc == KL_E_CLUSTER_UNAVAILABLE || rc == KL_E_OVERLOADED; }
+
 /* Sends groups/task to a group, which may be this one. *ret reads the response. */
 static enum kl_rc call_group(
     struct run *x, uint16_t group, uint16_t wait_ms, struct kl_reader *ret, struct kl_err *err) {
@@ -150,15 +154,20 @@ static enum kl_rc call_group(
     struct kl_buf body = kl_buf_on(bytes, sizeof(bytes));
     kl_buf_puts(&body, x->request->job->id);
     kl_buf_le64(&body, x->number);
-    kl_buf_le64(&body, x->engine->sharding->feed_position);
+    kl_buf_le64(&body, x->position);
     kl_buf_le16(&body, wait_ms);
     if (group != 0 && kl__group_is_silent(x->engine, group)) {
         kl__sharding_sleep(x->engine, wait_ms);
         return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %u is unavailable", group);
     }
     if (group != 0) {
-        const struct kl__group_request q = {group, "groups/task", kl_buf_view(&body), CALL_MS};
-        return kl__sharding_call(x->engine, q, &x->response, ret, err);
+        int64_t since_ms = x->failing_ms[group] != 0 ? x->failing_ms[group] : kl_clock_mono_ms();
+        int64_t left_ms = x->request->is_urgent ? since_ms + KL__GROUP_LATE_MS - kl_clock_mono_ms() : CALL_MS;
+        int64_t timeout_ms = KL_MAX(KL_MIN(left_ms, (int64_t)CALL_MS), (int64_t)WAIT_MS);
+        const struct kl__group_request q = {group, "groups/task", kl_buf_view(&body), timeout_ms};
+        enum kl_rc rc = kl__sharding_call(x->engine, q, &x->response, ret, err);
+        x->failing_ms[group] = is_outage(rc) ? since_ms : 0;
+        return rc;
     }
     struct kl__sharding_call call = {.engine = x->engine, .response = &x->response};
     kl_buf_clear(&x->response);
@@ -217,6 +226,20 @@ static enum kl_rc check_stop(const struct run *x, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Fails if a group that has not reported is late. */
+static enum kl_rc check_timely(const struct run *x, struct kl_err *err) {
+    for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (!is_awaited(x, group)) {
+            continue;
+        }
+        if (x->failing_ms[group] != 0 && kl_clock_mono_ms() - x->failing_ms[group] >= KL__GROUP_LATE_MS) {
+            kl__group_set_stalled(x->engine, group);
+        }
+        KL_TRY(kl__group_check_timely(x->engine, group, err));
+    }
+    return KL_OK;
+}
+
 /* Waits until none of the task's shards is moving. Its record prevents new moves, and stalled ones time out. */
 static enum kl_rc await_moves(const struct run *x, struct kl_err *err) {
     const struct kl__task_request *q = x->request;
@@ -248,9 +271,10 @@ static enum kl_rc await_groups(struct run *x, struct kl_err *err) {
                 continue;
             }
             KL_TRY(check_stop(x, err));
+            KL_TRY(q->is_urgent ? check_timely(x, err) : KL_OK);
             KL_TRY(wait_ms > 0 ? kl_deadline_check(q->until, err) : KL_OK);
             enum kl_rc rc = call_group(x, group, wait_ms, &r, err);
-            if (rc == KL_E_CLUSTER_UNAVAILABLE || rc == KL_E_OVERLOADED) {
+            if (is_outage(rc)) {
                 outage = *err;
             } else if (rc != KL_OK) {
                 return rc;
@@ -318,6 +342,7 @@ static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q
     }
     struct run x = {.engine = e, .request = q, .first_id = e->first_id};
     KL_TRY(kl__sharding_change(e, put_record, &x, err));
+    x.position = e->sharding->feed_position;
     kl_pool_wait_begin();
     enum kl_rc rc = complete_task(&x, err);
     if (rc == KL_OK && q->kind != NULL && q->kind->is_barrier) {
@@ -325,6 +350,46 @@ static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q
     }
     if (!x.has_reported[0]) {
         kl__task_work_stop(e, q->job->id);
+    }
+    kl_pool_wait_end();
+    kl_buf_deinit(&x.response);
+    return rc;
+}
+
+/* Polls a group for a job that has no task, until it responds and is timely. It responds once it has the position. */
+static enum kl_rc probe_group(struct run *x, uint16_t group, struct kl_err *err) {
+    const int64_t since_ms = kl_clock_mono_ms();
+    for (;; kl__sharding_sleep(x->engine, WAIT_MS)) {
+        KL_TRY(check_stop(x, err));
+        KL_TRY(kl_deadline_check(x->request->until, err));
+        x->failing_ms[group] = since_ms;
+        enum kl_rc rc = call_group(x, group, 0, &(struct kl_reader){0}, err);
+        bool has_responded = rc == KL_E_CANCELLED;
+        if (has_responded && kl__group_is_timely(x->engine, group)) {
+            kl_err_clear(err);
+            return KL_OK;
+        }
+        if (!has_responded && !is_outage(rc)) {
+            return rc;
+        }
+        if (kl_clock_mono_ms() - since_ms >= KL__GROUP_LATE_MS) {
+            kl_err_clear(err);
+            kl__group_set_stalled(x->engine, group);
+            return kl__group_check_timely(x->engine, group, err);
+        }
+    }
+}
+
+/* Implements kl__task_await_groups. */
+static enum kl_rc probe_groups(struct kl_engine *e, const struct kl_deadline *until, struct kl_err *err) {
+    struct kl__job none = {0};
+    memset(none.id, '-', KL__JOB_ID_LEN);
+    const struct kl__task_request q = {.job = &none, .is_urgent = true, .until = until};
+    struct run x = {.engine = e, .request = &q, .position = e->sharding->feed_position, .first_id = e->first_id};
+    enum kl_rc rc = KL_OK;
+    kl_pool_wait_begin();
+    for (uint16_t group = 1; rc == KL_OK && group < KL_RAFT_GROUPS_MAX; group++) {
+        rc = is_awaited(&x, group) ? probe_group(&x, group, err) : KL_OK;
     }
     kl_pool_wait_end();
     kl_buf_deinit(&x.response);
@@ -400,15 +465,16 @@ static void end_task(struct kl_engine *e, struct kl__job *job) {
     if (kl__sharding_change(e, delete_ended, NULL, &ignored) != KL_OK) {
         return;
     }
+    x.position = e->sharding->feed_position;
     for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
-        if (is_awaited(&x, group)) {
+        if (is_awaited(&x, group) && kl__group_is_timely(e, group)) { /* the caller may still hold table locks */
             (void)call_group(&x, group, 0, &(struct kl_reader){0}, &ignored);
         }
     }
     kl_buf_deinit(&x.response);
 }
 
-const struct kl__task_ops kl__group_tasks = {run_task, run_job, end_task, each_input};
+const struct kl__task_ops kl__group_tasks = {run_task, run_job, end_task, probe_groups, each_input};
 
 void *kl__tasks_main(void *engine) {
     struct kl_engine *e = engine;

@@ -4,8 +4,11 @@
  * the transaction's commit deletes, so the entries are removed after any failure. */
 #include "request/groups/validation.h"
 #include "storage/archive/archive.h"
+#include "storage/rpc/group_requests.h"
+#include "storage/rpc/routing.h"
 #include "storage/writer/replicate.h"
 #include "txn/dml/proposal.h"
+#include "txn/group_locks.h"
 #include "txn/internal.h"
 
 #include <stdlib.h>
@@ -32,11 +35,24 @@ struct kl__job *kl__ddl_begin_job(struct kl_engine *e, const struct kl__task_kin
 enum kl_rc kl__run_task(struct kl__run *r, const struct kl__task_kind *kind, struct kl_slice subject,
     struct kl_slice input, struct kl_err *err) {
     const struct kl__job_request job = {.kind = kind->name, .subject = subject, .parameters = KL_S("{}")};
-    const struct kl__task_request q = {
-        .kind = kind, .job = kl__job_begin_transient(r->engine, &job), .input = input, .until = &r->ctx.until};
+    const struct kl__task_request q = {.kind = kind,
+        .job = kl__job_begin_transient(r->engine, &job),
+        .input = input,
+        .is_urgent = true,
+        .until = &r->ctx.until};
     enum kl_rc rc = kl__task_run(r->engine, &q, err);
     kl__task_end(r->engine, q.job);
     return rc;
+}
+
+enum kl_rc kl__await_groups_for_rows(struct kl__run *r, struct kl_err *err) {
+    if (!kl__holds_group_locks(r->engine, r->ctx.locker)) {
+        return kl__task_await_groups(r->engine, &r->ctx.until, err);
+    }
+    for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
+        KL_TRY(kl__group_is_active(r->engine, group) ? kl__group_check_timely(r->engine, group, err) : KL_OK);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__check_no_lost_rows(struct kl_engine *e, const struct kl_table *t, struct kl_err *err) {
@@ -66,8 +82,11 @@ enum kl_rc kl__validation_add(struct kl__run *r, const struct kl_table *committe
 }
 
 enum kl_rc kl__validation_run(const struct kl__validation *v, struct kl_err *err) {
-    const struct kl__task_request q = {
-        .kind = &validate_task, .job = v->job, .input = kl_buf_view(&v->proposals), .until = &v->run->ctx.until};
+    const struct kl__task_request q = {.kind = &validate_task,
+        .job = v->job,
+        .input = kl_buf_view(&v->proposals),
+        .is_urgent = true,
+        .until = &v->run->ctx.until};
     unsigned n_lost = v->run->engine->sharding->n_lost;
     KL_TRY(kl__task_run(v->run->engine, &q, err));
     if (v->run->engine->sharding->n_lost > n_lost) {

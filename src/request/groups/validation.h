@@ -11,6 +11,10 @@ struct kl__validation;
 /* Lists a job for a statement's task on a table. End it with kl__task_end. */
 struct kl__job *kl__ddl_begin_job(struct kl_engine *e, const struct kl__task_kind *kind, const struct kl_table *t);
 
+/* Fails, and names the group, if a statement that needs the rows of every group cannot expect to get them. Waits for a
+ * late group only if the transaction has not locked a table in other groups yet. */
+enum kl_rc kl__await_groups_for_rows(struct kl__run *r, struct kl_err *err);
+
 /* Fails if lost shards may have rows of the table, because DDL cannot check or convert them. Any thread. */
 enum kl_rc kl__check_no_lost_rows(struct kl_engine *e, const struct kl_table *t, struct kl_err *err);
 

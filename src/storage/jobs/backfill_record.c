@@ -209,7 +209,8 @@ static enum kl_rc run_in_groups(
 
 enum kl_rc kl__backfills_load(
     struct kl_engine *e, const struct kl_deadline *until, struct kl__backfills *list, struct kl_err *err) {
-    return run_in_groups(e, &(struct kl__backfills){0}, (struct kl__task_request){.until = until, .ctx = list}, err);
+    const struct kl__task_request q = {.is_urgent = true, .until = until, .ctx = list};
+    return run_in_groups(e, &(struct kl__backfills){0}, q, err);
 }
 
 enum kl_rc kl__backfills_delete(

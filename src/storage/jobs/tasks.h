@@ -49,6 +49,8 @@ struct kl__task_request {
     /* If a group is unavailable, or a move is awaited, frees the job's thread instead of waiting: the job is deferred
      * and the result is KL_E_END, which the job's `run` must return. */
     bool may_defer;
+    /* The caller may hold table locks, so the task fails as soon as a group is late (kl__group_check_timely). */
+    bool is_urgent;
     const struct kl_deadline *until; /* optional limit of the wait */
     /* Optional. Receives each group's result once, in any order, on the calling thread. */
     enum kl_rc (*collect)(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err);
@@ -60,6 +62,7 @@ struct kl__task_ops {
     enum kl_rc (*run)(struct kl_engine *e, const struct kl__task_request *q, struct kl_err *err);
     enum kl_rc (*run_job)(struct kl_engine *e, struct kl__job *job, struct kl_err *err);
     void (*end)(struct kl_engine *e, struct kl__job *job);
+    enum kl_rc (*await)(struct kl_engine *e, const struct kl_deadline *until, struct kl_err *err);
     /* Visits the inputs of the stored tasks of a kind, on any node. */
     enum kl_rc (*each)(struct kl_engine *e, const char *kind, kl__visit_task *visit, void *ctx, struct kl_err *err);
 };
@@ -68,6 +71,13 @@ struct kl__task_ops {
  * error with its SQLSTATE and hint. Without other groups, it simply calls `run` and `collect`. */
 static inline enum kl_rc kl__task_run(struct kl_engine *e, const struct kl__task_request *q, struct kl_err *err) {
     return e->sharding->tasks->run(e, q, err);
+}
+
+/* Waits until every other group is timely, has this group 0's global data and accepts tasks. Returns
+ * KL_E_CLUSTER_UNAVAILABLE, and names a group, if that takes more than KL__GROUP_LATE_MS. */
+static inline enum kl_rc kl__task_await_groups(
+    struct kl_engine *e, const struct kl_deadline *until, struct kl_err *err) {
+    return e->sharding->tasks->await(e, until, err);
 }
 
 /* Returns true for the private copy of a job in a task. */
@@ -79,8 +89,9 @@ static inline enum kl_rc kl__task_run_job(struct kl_engine *e, struct kl__job *j
     return e->sharding->tasks->run_job(e, job, err);
 }
 
-/* Lists a running job for a statement's tasks, which fail if a group is unavailable for 30 seconds. The job is not
- * stored, and its kind need not be registered. Returns NULL only if the request has a key that is in use. */
+/* Lists a running job for a statement's tasks, which fail if a group is unavailable for 30 seconds, or sooner if they
+ * are urgent. The job is not stored, and its kind need not be registered. Returns NULL only if the request has a key
+ * that is in use. */
 struct kl__job *kl__job_begin_transient(struct kl_engine *e, const struct kl__job_request *r);
 /* Frees such a job, removes its task, and waits until the available groups have applied the removal. Blocks. */
 static inline void kl__task_end(struct kl_engine *e, struct kl__job *job) { e->sharding->tasks->end(e, job); }

@@ -10,6 +10,7 @@
 #define RETRY_MS 20
 #define UNRESPONSIVE_MS 60000
 #define ROUND_TRIP_MS 1000
+#define BACKLOG_MAX 64
 
 struct kl__group_route {
     struct kl__group_status status;
@@ -17,6 +18,13 @@ struct kl__group_route {
     size_t n_seeds;
     size_t turn;        /* selects the node for the next attempt, from the reported nodes followed by the seeds */
     size_t client_turn; /* the same for the requests of clients, which use only the reported nodes */
+    int64_t stalled_until_ms;
+    /* Feed positions that the group has yet to reach, in ascending order, and when group 0 already had each. */
+    struct feed_sample {
+        uint64_t position;
+        int64_t ms;
+    } backlog[BACKLOG_MAX];
+    size_t n_backlog;
 };
 
 /* Locks the shard map, and returns the group's route. */
@@ -73,6 +81,70 @@ int64_t kl__group_silence_ms(struct kl_engine *e, uint16_t group) {
     return kl_clock_mono_ms() - reported_ms;
 }
 
+/* ---- delays ---- */
+
+static uint64_t applied_position(struct kl_engine *e, uint16_t group, const struct kl__group_route *route) {
+    return group == kl__own_group(e) ? e->sharding->feed_position : route->status.feed_position;
+}
+
+/* Adds a position of group 0 to a group's backlog. A full backlog keeps its oldest samples, which determine the lag. */
+static void add_to_backlog(struct kl_engine *e, uint16_t group, struct feed_sample newest) {
+    struct kl__group_route *route = lock_route(e, group);
+    uint64_t applied = applied_position(e, group, route);
+    size_t n = 0;
+    for (size_t i = 0; i < route->n_backlog; i++) {
+        const struct feed_sample s = route->backlog[i];
+        if (s.position > applied && s.position <= newest.position) { /* a recovery can move group 0 back */
+            route->backlog[n++] = s;
+        }
+    }
+    if (n < BACKLOG_MAX && newest.position > (n > 0 ? route->backlog[n - 1].position : applied)) {
+        route->backlog[n++] = newest;
+    }
+    route->n_backlog = n;
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
+int64_t kl__group_feed_lag_ms(struct kl_engine *e, uint16_t group) {
+    const struct kl__group_route *route = lock_route(e, group);
+    size_t i = 0;
+    while (i < route->n_backlog && route->backlog[i].position <= applied_position(e, group, route)) {
+        i++;
+    }
+    int64_t lag_ms = i < route->n_backlog ? kl_clock_mono_ms() - route->backlog[i].ms : 0;
+    pthread_mutex_unlock(&e->sharding->lock);
+    return lag_ms;
+}
+
+void kl__group_set_stalled(struct kl_engine *e, uint16_t group) {
+    lock_route(e, group)->stalled_until_ms = kl_clock_mono_ms() + KL__GROUP_LATE_MS;
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
+enum kl_rc kl__group_check_timely(struct kl_engine *e, uint16_t group, struct kl_err *err) {
+    const struct kl__group_route *route = lock_route(e, group);
+    bool is_suspended = route->status.is_suspended, is_stalled = kl_clock_mono_ms() < route->stalled_until_ms;
+    pthread_mutex_unlock(&e->sharding->lock);
+
+    const char *cause;
+    if (kl__group_is_silent(e, group)) {
+        cause = "it is offline";
+    } else if (is_suspended) {
+        cause = "it is suspended";
+    } else if (kl__group_feed_lag_ms(e, group) >= KL__GROUP_LATE_MS) {
+        cause = "its global data is behind";
+    } else if (is_stalled) {
+        cause = "it is slow or not responding";
+    } else {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %u is unavailable: %s", group, cause);
+    kl_err_hint(err, "Try again when system.problems no longer reports the group.");
+    return KL_E_CLUSTER_UNAVAILABLE;
+}
+
+/* ---- addresses and requests ---- */
+
 void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__group_status *status) {
     struct kl__group_route *route = lock_route(e, group);
     for (size_t i = 0; i < status->n_nodes && status->leader != route->status.leader; i++) {
@@ -82,6 +154,11 @@ void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__
     }
     route->status = *status;
     pthread_mutex_unlock(&e->sharding->lock);
+    if (group == 0) {
+        add_to_backlog(e, kl__own_group(e), (struct feed_sample){status->feed_position, status->reported_ms});
+    } else {
+        add_to_backlog(e, group, (struct feed_sample){e->sharding->feed_position, kl_clock_mono_ms()});
+    }
 }
 
 void kl__group_set_foreign(struct kl_engine *e, uint16_t group) {

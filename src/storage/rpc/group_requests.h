@@ -8,6 +8,7 @@
 struct kl_raft_peer;
 
 #define KL__GROUP_SILENT_MS 5000 /* a group whose status is older than this is offline */
+#define KL__GROUP_LATE_MS 5000   /* DDL waits at most this long for a group that is behind, or does not respond */
 
 struct kl__group_node {
     uint16_t id;
@@ -30,6 +31,19 @@ int64_t kl__group_silence_ms(struct kl_engine *e, uint16_t group);
 /* Returns true if a group has not reported its status for KL__GROUP_SILENT_MS. */
 static inline bool kl__group_is_silent(struct kl_engine *e, uint16_t group) {
     return kl__group_silence_ms(e, group) >= KL__GROUP_SILENT_MS;
+}
+/* Returns how long a group has lacked some of group 0's global data, with a resolution of about a second. For this
+ * node's own group, the result describes this node. */
+int64_t kl__group_feed_lag_ms(struct kl_engine *e, uint16_t group);
+/* Records that a group has not responded to a statement for KL__GROUP_LATE_MS. It counts as late for as long again, so
+ * that the later steps of a migration do not each repeat the wait. */
+void kl__group_set_stalled(struct kl_engine *e, uint16_t group);
+/* Returns KL_E_CLUSTER_UNAVAILABLE, with a message that names the group, if it is silent or suspended, has been behind
+ * for KL__GROUP_LATE_MS, or is stalled. Work that blocks the users of other groups must not wait for such a group. */
+enum kl_rc kl__group_check_timely(struct kl_engine *e, uint16_t group, struct kl_err *err);
+/* Returns true if kl__group_check_timely would succeed. */
+static inline bool kl__group_is_timely(struct kl_engine *e, uint16_t group) {
+    return kl__group_check_timely(e, group, &(struct kl_err){0}) == KL_OK;
 }
 /* Replaces the status of another group. */
 void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__group_status *status);

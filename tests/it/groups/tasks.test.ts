@@ -204,12 +204,11 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.deepEqual(await kept.rows('SELECT id FROM scratch'), [['1']]);
   });
 
-  test('a task waits for an offline group, enforces its constraint, and survives restarts', {
+  test('a task waits for a busy or offline group, enforces its constraint, and survives restarts', {
     tier: 'long',
   }, async () => {
     await create('a.late');
-    const [two] = await addGroup(cluster);
-    await two.kill();
+    const [two] = await addGroup(cluster, 1, { env: { KALAMDB_FAULT: 'task.run:1=' } });
     const altering = root.ok('ALTER TABLE a.late ADD CHECK (n < 10)');
     const flush = await startJob('STORAGE FLUSH TABLE a.late');
     const violation = 'INSERT INTO a.late (id, n) VALUES (9, 10)';
@@ -219,6 +218,8 @@ describe('tasks across groups', { concurrency: false }, () => {
     await one.restart();
     await eventually(() => ann.fail(violation, undefined, /is violated/), 30_000);
     await ann.fail(`BEGIN; SAVEPOINT s; ${violation}; COMMIT`, undefined, /is violated/);
+    two.arm('');
+    await two.kill();
     await two.start();
     await altering;
     await untilJob(flush, /^completed/);

@@ -927,6 +927,12 @@ void kl__locks_end_statement(struct kl__locker *me) {
     }
 }
 
+size_t kl__locks_count_before(const struct kl__locker *me, struct kl__lock lock) {
+    const struct kl__lock_request *q = me->newest;
+    bool is_newest = q != NULL && q->lock.id == lock.id && q->lock.mode == lock.mode;
+    return me->n_locks - (is_newest && q->attempt >= me->first_attempt);
+}
+
 void kl__locks_release_used(struct kl__locker *me, uint64_t n) {
     KL_ASSERT(me->awaited == NULL);
 

@@ -14,5 +14,8 @@ bool kl__token_is_held(struct kl__locks *l, uint64_t token);
 void kl__token_revoke(struct kl__locks *l, uint64_t token, bool if_idle);
 /* Returns true if another locker has waited for `me` since the previous call. `me` must not be limited. */
 bool kl__locks_take_contention(struct kl__locker *me);
+/* Returns the argument with which kl__locks_release_after undoes the acquisition of `lock` and of its tokens. That
+ * includes the lock itself if the current statement has just waited for it. */
+size_t kl__locks_count_before(const struct kl__locker *me, struct kl__lock lock);
 
 #endif
