@@ -32,6 +32,10 @@ groups:
         expr: histogram_quantile(0.99, rate(kalamdb_http_request_duration_seconds_bucket[5m])) > 1
         for: 10m
         annotations: { summary: "The p99 request latency exceeds one second. Check the log for slow statements." }
+      - alert: KalamDBTableLocked
+        expr: kalamdb_table_lock_wait_seconds > 5
+        for: 30s
+        annotations: { summary: "Statements on {{ $labels.instance }} wait for a table lock. See `system.lock_waits`." }
       - alert: KalamDBNoLeader
         expr: max by (job, group) (kalamdb_cluster_has_leader) == 0
         for: 10s
@@ -44,6 +48,10 @@ groups:
         expr: kalamdb_cluster_peer_lag_entries > 10000
         for: 1m
         annotations: { summary: "Server {{ $labels.peer }} is lagging. Its disk or its network is slow." }
+      - alert: KalamDBFeedBehind
+        expr: kalamdb_cluster_feed_lag_seconds > 5
+        for: 30s
+        annotations: { summary: "{{ $labels.instance }} is behind group 0, so it cannot serve SHARED tables." }
       - alert: KalamDBFilesMissing
         expr: kalamdb_cluster_files_missing > 0
         for: 1h

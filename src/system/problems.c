@@ -24,6 +24,7 @@
 #include "storage/jobs/jobs.h"
 #include "storage/rpc/group_requests.h"
 #include "storage/writer/closed_tables.h"
+#include "storage/writer/locks/locks.h"
 #include "storage/writer/timers.h"
 #include "system/allow_log.h"
 #include "system/disk_probe.h"
@@ -50,6 +51,7 @@
 #define UNREACHABLE_MS 5000
 #define DISK_STALLED_MS 3000
 #define TIMER_LATE_MS 60000
+#define TABLE_LOCK_MS 5000
 #define BEHIND_MESSAGES 10000 /* lag of a consumer group, summed over its partitions, that is reported as a problem */
 #define HIDDEN_CLIENT_US (10 * MINUTE_US) /* how long a request without its client's address is reported */
 #define LOG_LATE_US (90 * KL_US_PER_SEC)  /* the log of a backup is written once a minute */
@@ -175,6 +177,11 @@ static const struct {
     [KL_PROBLEM_TIMER_LATE] = {"timer_late", false,
         "Check for a slow storage or disk, an unreachable server, and a busy CPU. The timer runs as soon as the work "
         "that delays it has ended."},
+    [KL_PROBLEM_FEED_BEHIND] = {"feed_behind", false,
+        "Check that group's disks and CPUs, and its network to group 0. Until it catches up, its users cannot read "
+        "SHARED tables, and migrations that check rows fail."},
+    [KL_PROBLEM_TABLE_LOCKED] = {"table_locked", false,
+        "Commit the blocking transaction, or end it with KILL TRANSACTION. Set lock_timeout in migrations."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -329,6 +336,34 @@ static void check_timers(struct checker *l) {
     kl_buf_puts(&l->page, "logs");
     kl_buf_puts(&l->sql, RECENT_ERRORS_SQL);
     report(l, KL_PROBLEM_TIMER_LATE, kl_slice_str(delay.name), l->now_us - delay.ms * 1000);
+}
+
+/* ---- table locks ---- */
+
+static enum kl_rc note_table_wait(void *ctx, const struct kl__locker *waiter, const struct kl__locker *blocker,
+    enum kl_lock_mode mode, int64_t waited_ms) {
+    int64_t *longest_ms = ctx;
+    bool is_table_lock = mode >= KL_LOCK_ROW_SHARE && mode <= KL_LOCK_EXCLUSIVE;
+    if (is_table_lock && !(waiter->is_limited && blocker->is_limited)) {
+        *longest_ms = KL_MAX(*longest_ms, waited_ms);
+    }
+    return KL_OK;
+}
+
+int64_t kl_engine_table_lock_wait_ms(struct kl_engine *e) {
+    int64_t longest_ms = 0;
+    (void)kl__locks_each_wait(e->locks, note_table_wait, &longest_ms);
+    return longest_ms;
+}
+
+static void check_table_locks(struct checker *l) {
+    int64_t waited_ms = kl_engine_table_lock_wait_ms(l->engine);
+    if (waited_ms >= TABLE_LOCK_MS) {
+        kl_buf_printf(&l->message, "A statement has waited %lld s for a table lock", (long long)waited_ms / 1000);
+        kl_buf_puts(&l->page, "overview");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.lock_waits ORDER BY waited_ms DESC LIMIT 20");
+        report(l, KL_PROBLEM_TABLE_LOCKED, KL_SLICE_NONE, l->now_us - waited_ms * 1000);
+    }
 }
 
 /* ---- consumer groups ---- */
@@ -880,7 +915,21 @@ static void report_raft_group(struct checker *l, uint16_t group, const char *sta
     report(l, KL_PROBLEM_SERVER_UNREACHABLE, kl_slice_str(subject), 0);
 }
 
-/* Reports the other Raft groups that are offline or suspended, or that have another database. */
+static void check_feed(struct checker *l, uint16_t group) {
+    int64_t lag_ms = kl__group_feed_lag_ms(l->engine, group);
+    if (lag_ms < KL__GROUP_LATE_MS || kl__raft_group(l->engine, group).state <= KL__GROUP_JOINING) {
+        return;
+    }
+    char subject[16];
+    snprintf(subject, sizeof(subject), "group %u", group);
+    kl_buf_printf(
+        &l->message, "The global data of Raft group %u is %lld s behind group 0", group, (long long)lag_ms / 1000);
+    kl_buf_puts(&l->sql, "SELECT * FROM system.raft_groups");
+    kl_buf_puts(&l->page, "cluster");
+    report(l, KL_PROBLEM_FEED_BEHIND, kl_slice_str(subject), l->now_us - lag_ms * 1000);
+}
+
+/* Reports the Raft groups that are offline, suspended or behind, or that have another database. */
 static void check_raft_groups(struct checker *l) {
     int64_t foreign_ms = kl__is_sharded(l->engine) ? l->engine->sharding->foreign_ms : 0;
     if (foreign_ms != 0 && kl_clock_mono_ms() - foreign_ms < KL__GROUP_SILENT_MS) {
@@ -889,7 +938,11 @@ static void check_raft_groups(struct checker *l) {
 
     for (uint16_t group = 0; kl__has_other_groups(l->engine) && group < KL_RAFT_GROUPS_MAX; group++) {
         struct kl__group_status s;
-        if (group == kl__own_group(l->engine) || kl__raft_group(l->engine, group).state == KL__GROUP_ABSENT) {
+        if (group == kl__own_group(l->engine)) {
+            check_feed(l, group);
+            continue;
+        }
+        if (kl__raft_group(l->engine, group).state == KL__GROUP_ABSENT) {
             continue;
         }
         kl__group_status(l->engine, group, &s);
@@ -899,6 +952,8 @@ static void check_raft_groups(struct checker *l) {
             report_raft_group(l, group, "is not responding");
         } else if (s.is_suspended) {
             report_raft_group(l, group, "is suspended");
+        } else {
+            check_feed(l, group);
         }
     }
 }
@@ -1095,6 +1150,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_disk(&l);
     check_log(&l);
     check_timers(&l);
+    check_table_locks(&l);
     kl__storage_failures_each(e, report_storage, &l);
     check_topics(&l);
     (void)kl_connectors_report(e->connectors, check_connector, &l, &(struct kl_err){0});

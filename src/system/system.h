@@ -108,6 +108,8 @@ enum kl_problem_kind {
     KL_PROBLEM_RESTORED_COPY,
     KL_PROBLEM_COPY_DROPPED,
     KL_PROBLEM_TIMER_LATE,
+    KL_PROBLEM_FEED_BEHIND,
+    KL_PROBLEM_TABLE_LOCKED,
     KL_PROBLEM_KINDS
 };
 /* Returns the static name of a problem kind, such as "disk_full". */
@@ -124,6 +126,9 @@ struct kl_problem {
 typedef void kl_visit_problem(void *ctx, const struct kl_problem *p);
 /* Calls `visit` for each current problem. The strings are valid only during the callback. Reads the store. */
 void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx);
+/* Returns the duration of the longest current wait for a table lock on this node, or 0. Ignores a wait of one untrusted
+ * account for another, which any user could cause. Any thread. */
+int64_t kl_engine_table_lock_wait_ms(struct kl_engine *e);
 /* Records that a proxy on this machine has forwarded a request without its client's address. Any thread. */
 void kl_engine_note_hidden_client(struct kl_engine *e);
 

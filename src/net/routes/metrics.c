@@ -34,6 +34,7 @@ struct scrape {
     uint64_t other_lag;       /* total lag of the groups beyond LAGS_MAX */
     struct kl_buf connectors; /* formatted lines of all connector metrics */
     uint64_t problems[KL_PROBLEM_KINDS];
+    int64_t table_lock_wait_ms;
     bool clustered; /* the server is in a cluster; if false, `cluster` and `cluster_stats` are unset */
     struct kl_raft_state cluster;
     struct kl_raft_stats cluster_stats;
@@ -61,6 +62,10 @@ static void put_value(struct kl_buf *b, const char *name, const char *labels, ui
 
 static void put_feed_lag(struct kl_buf *b, const char *name, const struct scrape *f) {
     kl_buf_printf(b, "kalamdb_%s %.3f\n", name, (double)f->moves.feed_lag_ms / 1000);
+}
+
+static void put_table_lock_wait(struct kl_buf *b, const char *name, const struct scrape *f) {
+    kl_buf_printf(b, "kalamdb_%s %.3f\n", name, (double)f->table_lock_wait_ms / 1000);
 }
 
 static void put_moves(struct kl_buf *b, const char *name, const struct scrape *f) {
@@ -296,6 +301,8 @@ static const struct metric metrics[] = {
         "0 while the disk is full, or from a write that could not be made durable until the next restart; otherwise 1.",
         AT(writable)},
     {"problems", GAUGE, "Current problems by kind. See system.problems for details and advice.", BY(put_problems)},
+    {"table_lock_wait_seconds", GAUGE, "Duration of the longest current wait for a table lock.",
+        BY(put_table_lock_wait)},
 
     {"connections", GAUGE, "Open connections.", BY(put_connections)},
     {"connections_accepted_total", COUNTER, "Connections accepted.", AT(net.accepted)},
@@ -528,6 +535,7 @@ static void collect_metrics(struct kl_net *n, struct scrape *ret) {
     kl_process_stats(&ret->process);
     kl_budget_stats(n->options.budget, &ret->budget);
     kl_engine_problems(n->options.engine, add_problem, ret);
+    ret->table_lock_wait_ms = kl_engine_table_lock_wait_ms(n->options.engine);
     (void)kl_connectors_report(kl_engine_connectors(n->options.engine), add_connector, ret, &(struct kl_err){0});
     ret->topic_bytes = kl_engine_topic_lags(n->options.engine, add_lag, ret);
 }
