@@ -1,0 +1,243 @@
+// Tests that a slow, silent or absent group delays only the work that needs it. Ann is in group 1, and Bob in group 0.
+import assert from 'node:assert/strict';
+import { rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, type TestContext } from 'node:test';
+import { addGroup, type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
+import type { Client } from '../lib/http.js';
+import { scrape } from '../lib/metrics.js';
+import { shardOf } from '../lib/moves.js';
+import { preload } from '../lib/preload.js';
+import { eventually, sleep } from '../lib/random.js';
+import { makeTempDir, type Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
+import { PASSWORD, Wire } from '../lib/wire.js';
+import { Socket } from '../lib/ws.js';
+
+const MOVE_BYTES_PER_SEC = 1 << 20;
+const PAUSE_MAX_MS = 8000;
+
+describe('a slow group', { concurrency: false }, () => {
+  const blocker = join(makeTempDir(), 'block');
+  let cluster: Sharded, zero: Server, one: Server, root: Client, ann: Client, bob: Client;
+  before(async () => {
+    const config = { 'cluster.move_bytes_per_sec': MOVE_BYTES_PER_SEC, 'execution.row_lock_idle_ms': 120_000 };
+    cluster = await startGroups([1], config);
+    [one] = await addGroup(cluster, 1, { env: { ...preload('slow_sync.c'), KL_BLOCK_SYNC: blocker } });
+    [zero] = cluster.groups[0];
+    root = zero.root();
+    [ann, bob] = [await one.createUser('ann', 'dba'), await zero.createUser('bob', 'dba')];
+    await root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, 'ann')} TO GROUP 1`);
+    await root.ok("CREATE SHARED TABLE news (body TEXT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC')");
+  });
+  after(async () => {
+    unblockDisk();
+    await stopGroups(cluster);
+  });
+
+  const blockDisk = () => writeFileSync(blocker, '');
+  const unblockDisk = () => rmSync(blocker, { force: true });
+  /** Waits until group 1 has all global data. */
+  const catchUp = () => eventually(() => one.root().ok('SELECT count(*) FROM news'), 30_000);
+  async function commitsOfOne(): Promise<number> {
+    await sleep(250); // Raft publishes its position periodically
+    return Number(await one.root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
+  }
+  const problems = async (node: Server) =>
+    (await node.root().rows("SELECT concat_ws(': ', problem, subject) FROM system.problems")).flat();
+  const untilProblem = (node: Server, problem: string, exists = true) =>
+    eventually(async () => assert.equal((await problems(node)).includes(problem), exists, problem), 30_000);
+  const untilWaiting = (node: Server) =>
+    eventually(async () => assert.notEqual(await node.root().value('SELECT count(*) FROM system.lock_waits'), '0'));
+
+  async function begin(t: TestContext, node: Server, user: string, sql: string): Promise<Wire> {
+    const wire = await Wire.connect(node, { user, password: user === 'root' ? node.rootToken() : PASSWORD });
+    t.after(() => wire.close());
+    await wire.rows('BEGIN');
+    await wire.rows(sql);
+    return wire;
+  }
+
+  /** Runs an action while Bob writes to a table, and checks that he never waits long. */
+  async function whileBobWrites(table: string, action: () => Promise<unknown>): Promise<void> {
+    let [isDone, longestMs] = [false, 0];
+    const write = async () => {
+      while (!isDone) {
+        const since = performance.now();
+        await bob.ok(`INSERT INTO ${table} (n) VALUES (1)`);
+        longestMs = Math.max(longestMs, performance.now() - since);
+        await sleep(50); // keeps the load light
+      }
+    };
+    await Promise.all([write(), action().finally(() => (isDone = true))]);
+    assert.ok(longestMs < PAUSE_MAX_MS, `a write took ${longestMs} ms`);
+  }
+
+  test('logins and messages share the commits of a group that is behind', async () => {
+    const names = Array.from({ length: 20 }, (_, i) => `guest${i}`);
+    await root.all(names.map((name) => `CREATE USER ${name} WITH PASSWORD '${PASSWORD}'`).join(';'));
+    const before = await commitsOfOne();
+    blockDisk();
+    for (const name of names) {
+      await zero.login(name, PASSWORD);
+      await root.ok('INSERT INTO news VALUES ($1)', [name]);
+    }
+    unblockDisk();
+    assert.equal(await one.root().value('SELECT count(*) FROM news'), '20');
+    const commits = (await commitsOfOne()) - before;
+    assert.ok(commits <= 5, `${commits} commits`);
+  });
+
+  test('merged changes of accounts end sessions before later rows arrive', async () => {
+    const [cat, dan, eve] = [await one.createUser('cat'), await one.createUser('dan'), await one.createUser('eve')];
+    const sockets = [];
+    for (const user of [cat, dan, eve]) {
+      await root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, user.user)} TO GROUP 1`);
+      const socket = await Socket.open(user);
+      socket.subscribe('s', "SELECT body FROM news WHERE body = 'secret'");
+      await socket.take(1, 's');
+      await user.ok('SELECT 1'); // caches the token
+      sockets.push(socket);
+    }
+
+    // These statements return only after group 1 has applied them, so each is awaited in group 0.
+    const pending: Promise<unknown>[] = [];
+    const untilTrue = (sql: string) => eventually(async () => assert.equal(await root.value(sql), true));
+    blockDisk();
+    await root.ok("INSERT INTO news VALUES ('occupies the feed')");
+    for (const role of ['service', 'user']) {
+      pending.push(root.ok(`ALTER USER cat SET ROLE '${role}'`));
+      await untilTrue(`SELECT role = '${role}' FROM system.users WHERE user_id = 'cat'`);
+    }
+    pending.push(through(zero, dan).post('/v1/api/auth/logout', {}));
+    await untilTrue("SELECT count(*) = 0 FROM system.sessions WHERE user_id = 'dan'");
+    await zero.login('eve');
+    await root.ok("INSERT INTO news VALUES ('secret')");
+    unblockDisk();
+    await Promise.all(pending);
+
+    await sockets[2].find((m) => m.type === 'change' && JSON.stringify(m).includes('secret'));
+    await sockets[2].close();
+    for (const [i, user] of [cat, dan].entries()) {
+      assert.equal((await user.sql('SELECT 1')).http, 401);
+      assert.ok(!sockets[i].messages.some((m) => m.type === 'change'), user.user);
+      sockets[i].drop();
+    }
+  });
+
+  test('a small shard is moved in several pages, at the configured rate', async () => {
+    await root.ok('CREATE USER TABLE files (id INT PRIMARY KEY, body TEXT)');
+    const fay = await zero.createUser('fay');
+    await fay.ok(`INSERT INTO files SELECT n, (SELECT string_agg(md5(n || '/' || i), '') FROM generate_series(1, 32) i)
+      FROM generate_series(1, 800) n`);
+    const [shard, before, since] = [await shardOf(root, 'fay'), await commitsOfOne(), performance.now()];
+    await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+    assert.ok(performance.now() - since >= (1000 * 800 * 1024) / MOVE_BYTES_PER_SEC);
+    const commits = (await commitsOfOne()) - before;
+    assert.ok(commits >= 9, `${commits} commits for seven pages, and the start and the end of the move`);
+    assert.equal(await fay.value('SELECT count(*) FROM files'), '800');
+  });
+
+  test('a migration that waits for a transaction in one group lets the others write', async (t) => {
+    await root.ok('CREATE USER TABLE waits (id SERIAL PRIMARY KEY, n INT)');
+    const insert = 'INSERT INTO waits (n) VALUES (1)';
+    const inOne = await begin(t, one, 'ann', insert);
+    const migration = root.all('BEGIN; ALTER TABLE waits ADD a INT; COMMIT');
+    await untilWaiting(one);
+    const inZero = await begin(t, zero, 'bob', insert);
+
+    await inOne.rows('COMMIT');
+    await untilWaiting(zero);
+    await ann.ok(insert);
+    await inZero.rows('COMMIT');
+    await migration;
+    assert.deepEqual(await ann.rows('SELECT a FROM waits'), [[null], [null]]);
+  });
+
+  test('a long wait for a table lock is a problem', { tier: 'slow' }, async (t) => {
+    await root.ok('CREATE USER TABLE held (id INT PRIMARY KEY)');
+    const migration = await begin(t, zero, 'root', 'ALTER TABLE held ADD a INT');
+    const inserted = ann.ok('INSERT INTO held VALUES (1)');
+    await untilProblem(one, 'table_locked');
+    assert.ok((await scrape(one.url)).get('table_lock_wait_seconds') >= 5);
+    await migration.rows('COMMIT');
+    await inserted;
+    await untilProblem(one, 'table_locked', false);
+  });
+
+  const faults = [
+    { name: 'slow', problem: 'feed_behind', start: blockDisk, end: unblockDisk },
+    {
+      name: 'silent',
+      problem: 'server_away',
+      start: () => process.kill(one.pid, 'SIGSTOP'),
+      end: () => process.kill(one.pid, 'SIGCONT'),
+    },
+    { name: 'absent', problem: 'server_away', start: () => one.kill(), end: () => one.start() },
+  ];
+  for (const { name, problem, start, end } of faults) {
+    test(`a migration rolls back if a group is ${name}, and other DDL succeeds`, { tier: 'long' }, async (t) => {
+      const table = `while_${name}`;
+      await root.ok(`CREATE USER TABLE ${table} (id SERIAL PRIMARY KEY, n INT)`);
+      const change = `ALTER TABLE ${table} ADD CONSTRAINT small CHECK (n < 10)`;
+      const unavailable = /group 1 is unavailable/;
+      const migration = await begin(t, zero, 'root', `${change}; CREATE UNIQUE INDEX ON ${table} (id, n)`);
+      await start();
+      try {
+        await whileBobWrites(table, async () => {
+          await assert.rejects(migration.rows('COMMIT'), unavailable);
+          await untilProblem(zero, `${problem}: group 1`);
+          await Promise.all(
+            [change, `BEGIN; ${change}; COMMIT`, `CREATE INDEX ON ${table} (n)`].map((sql) =>
+              root.fail5xx(sql, unavailable),
+            ),
+          );
+          await root.fail5xx(`BEGIN; ALTER TABLE ${table} ADD lost INT; ${change}; COMMIT`, unavailable);
+          await root.all(`BEGIN; REVOKE DELETE ON ${table} FROM PUBLIC; ALTER TABLE ${table} ADD kept INT;
+            ALTER TABLE ${table} ADD CHECK (n > 0) NOT VALID; COMMIT`);
+        });
+      } finally {
+        await end();
+      }
+
+      await untilActive([zero], 1);
+      await catchUp();
+      await untilProblem(zero, `${problem}: group 1`, false);
+      for (const user of [ann, bob]) {
+        const insert = `INSERT INTO ${table} (id, n) VALUES (-1, 10) RETURNING *`;
+        const [row] = await eventually(() => user.objects(insert), 30_000);
+        assert.deepEqual(Object.keys(row), ['id', 'n', 'kept', '_seq', '_deleted']);
+        await user.fail(`INSERT INTO ${table} (n) VALUES (0)`, undefined, /check constraint/);
+      }
+      await bob.ok(`DELETE FROM ${table} WHERE n = 10`);
+      await root.fail(change, undefined, /is violated by some row/);
+    });
+  }
+
+  test('a migration holds no lock while it waits for a group that has just failed', { tier: 'long' }, async () => {
+    await root.ok('CREATE USER TABLE early (id SERIAL PRIMARY KEY, n INT)');
+    await one.kill();
+    const migration = root.fail5xx('BEGIN; ALTER TABLE early ADD CHECK (n > 0); COMMIT', /group 1 is unavailable/);
+    for (let i = 0; i < 20; i++) {
+      await bob.all('SET lock_timeout = 1; INSERT INTO early (n) VALUES (1)');
+      await sleep(100); // spreads the writes over the wait
+    }
+    await migration;
+    await one.start();
+    await untilActive([zero], 1);
+  });
+
+  test('LOCK TABLE fails rather than skip a group that is online but slow', { tier: 'long' }, async () => {
+    await root.ok('CREATE USER TABLE exclusive (id INT PRIMARY KEY)');
+    blockDisk();
+    const inserted = ann.sql('INSERT INTO exclusive VALUES (1)');
+    try {
+      await root.ok("INSERT INTO news VALUES ('not yet in group 1')");
+      await untilProblem(one, 'feed_behind: group 1');
+      await root.fail5xx('BEGIN; LOCK TABLE exclusive; COMMIT', /group 1 is unavailable/);
+    } finally {
+      unblockDisk();
+      await inserted;
+    }
+  });
+});
