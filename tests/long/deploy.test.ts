@@ -159,8 +159,18 @@ async function deploy(t: TestContext, template: string) {
     await page.getByLabel('Password').fill(account.password);
     await click('Log in');
   }
+  /** Replaces a string in a file of the project. */
+  function edit(path: string, before: string, after: string) {
+    const text = p.read(`app/${path}`);
+    assert.ok(text.includes(before), `${path} lacks ${before}`);
+    p.write(`app/${path}`, text.replace(before, after));
+  }
   return {
     run,
+    edit,
+    write: (path: string, text: string) => p.write(`app/${path}`, text),
+    release: (status = 0) => run(`sh deploy/release.sh root@${DOMAIN}`, status),
+    fetchPage: () => onServer(`${curl} -i https://${DOMAIN}/`),
     onServer,
     value,
     follow,
@@ -223,19 +233,28 @@ async function operateAssistant(t: TestContext, template: string) {
   assert.equal(await value('SELECT count(*) FROM system.problems'), '0');
 }
 
-async function operateChat(t: TestContext) {
-  const { onServer, value, follow, page, sees, reply, ...steps } = await deploy(t, 'team-chat');
+/** Deploys the team chat, and opens a room. */
+async function deployChat(t: TestContext) {
+  const site = await deploy(t, 'team-chat');
   async function enter(label: string, text: string) {
-    await page.getByLabel(label, { exact: true }).fill(text);
-    await page.getByLabel(label, { exact: true }).press('Enter');
+    await site.page.getByLabel(label, { exact: true }).fill(text);
+    await site.page.getByLabel(label, { exact: true }).press('Enter');
+  }
+  async function createRoom(name: string) {
+    await enter('New room', name);
+    await site.page.locator('main h2', { hasText: name }).waitFor();
   }
   async function send(text: string) {
     await enter('Message', text);
-    await sees(text);
+    await site.sees(text);
   }
-
   await enter('Your name', 'Ada');
-  await enter('New room', 'Lisbon');
+  await createRoom('Lisbon');
+  return { ...site, createRoom, send };
+}
+
+async function operateChat(t: TestContext) {
+  const { onServer, value, follow, sees, reply, send, ...steps } = await deployChat(t);
   await send('@assistant one');
   await reply();
   await sees('Re Ada: @assistant one');
@@ -261,8 +280,90 @@ async function operateChat(t: TestContext) {
   assert.equal(await value('SELECT count(*) FROM system.problems'), '0');
 }
 
+const TOPICS = `import { useLiveQuery } from '@kalamdb/react';
+import { TOPICS } from './queries';
+
+export default function Topics() {
+  return <output>First design: {useLiveQuery(TOPICS).rows.map(({ topic }) => topic)}</output>;
+}
+`;
+
+async function releaseFeature(t: TestContext) {
+  const { run, edit, write, release, fetchPage, onServer, value, model, page, click, sees, ...chat } =
+    await deployChat(t);
+  async function addMigration(name: string, sql: string) {
+    write((await run(`kalam migrate new ${name}`)).trim(), sql);
+  }
+  /** Mentions the assistant, and returns the instructions that the backend sends to the model. */
+  async function ask(question: string) {
+    await chat.send(`@assistant ${question}`);
+    const call = await model.next();
+    call.end(`Re ${question}`);
+    await sees(`Re ${question}`);
+    return call.body.messages[0].content;
+  }
+  async function showsTopics(text: string) {
+    await click('Topics');
+    await page.locator('output', { hasText: text }).waitFor();
+  }
+
+  // The feature has a new column, a new argument, a lazy component, and a file that the backend reads.
+  const migrations = readFileSync(join(root, 'docs/guides/migrations.md'), 'utf8');
+  await addMigration('topics', migrations.match(/^## Add an argument[^]*?^```text\n([^]*?)^```/m)![1]);
+  await run(`echo "export const TOPICS = 'SELECT id, topic FROM team.rooms';" >>web/src/queries.ts && kalam allow`);
+  write('web/src/Topics.tsx', TOPICS);
+  const inbox = 'web/src/Inbox.tsx';
+  edit(inbox, '{ useEffect,', '{ lazy, Suspense, useEffect,');
+  edit(inbox, 'const goHome', "const Topics = lazy(() => import('./Topics'));\nconst goHome");
+  edit(inbox, '  async function create(', '  const [hasTopics, setHasTopics] = useState(false);\n$&');
+  edit(inbox, 'title: title.trim()', "$&, subject: 'Travel'");
+  edit(inbox, '<EnableNotifications />', '$&<button onClick={() => setHasTopics(true)}>Topics</button>');
+  edit(inbox, '<footer>', '<Suspense>{hasTopics && <Topics />}</Suspense>$&');
+  write('backend/rules.md', 'Be brief.');
+  edit('backend/main.ts', 'import { createServer }', "import { readFileSync } from 'node:fs';\n$&");
+  edit('backend/main.ts', ': INSTRUCTIONS', ": readFileSync(new URL('./rules.md', import.meta.url), 'utf8')");
+  await release();
+
+  // The page of the first release still calls the function without the argument.
+  await chat.createRoom('Porto');
+  assert.equal(await ask('one'), 'Be brief.');
+  await page.reload();
+  await page.getByRole('button', { name: 'Topics' }).waitFor();
+  await chat.createRoom('Faro');
+  assert.equal(await value("SELECT string_agg(name, ' ') FROM team.rooms WHERE topic = 'Travel'"), 'Faro');
+
+  // The next release changes every part, and its backend crashes.
+  const describeRelease = async () => ({
+    directory: await onServer('readlink /opt/assistant/current'),
+    proxy: await onServer('cat /etc/caddy/Caddyfile'),
+    response: (await fetchPage()).replace(/^date:.*/im, ''),
+  });
+  const working = await describeRelease();
+  await addMigration('colors', 'ALTER TABLE team.rooms ADD color TEXT;');
+  edit('web/src/Topics.tsx', 'First', 'Second');
+  edit('deploy/Caddyfile', 'encode gzip', '$&\nheader X-Design second');
+  write('backend/rules.md', 'Be kind.');
+  const crash = "readFileSync('missing.md');";
+  edit('backend/main.ts', 'const MAX_WAITING', `${crash}\n$&`);
+  assert.match(await release(1), /The release did not start[^]*Returned to \S+\. The migrations/);
+  assert.deepEqual(await describeRelease(), working);
+  assert.equal(await ask('two'), 'Be brief.');
+  assert.equal(await value('SELECT count(color) FROM team.rooms'), '0');
+
+  // After the fix, the open page loads the lazy component of its own release.
+  edit('backend/main.ts', crash, '');
+  await release();
+  assert.match(await fetchPage(), /^x-design: second/im);
+  assert.equal(await ask('three'), 'Be kind.');
+  await showsTopics('First design: Travel');
+  await page.reload();
+  await showsTopics('Second design: Travel');
+  assert.equal(await value('SELECT count(*) FROM system.unlisted_statements'), '0');
+}
+
 const options = { skip, timeout: 1_800_000 };
 for (const template of ['assistant-python', 'assistant-typescript']) {
   test(`${template} is deployed, upgraded and recovered`, options, (t) => operateAssistant(t, template));
 }
 test('team-chat is deployed, upgraded and recovered', options, operateChat);
+test('open pages outlast the release of a feature, and a release that crashes is undone', options, releaseFeature);
