@@ -5,8 +5,23 @@
 set -eu
 umask 022
 cd -P "$(dirname "$0")/.."
+exec 9>/opt/assistant/lock
+flock -n 9 || { echo 'Another release is being activated. Try again after it has finished.' >&2 && exit 1; }
 current=/opt/assistant/current
 previous=$(readlink -e $current || echo "$PWD")
+
+# Prints a line. A closed connection is not an error, because the script must still complete or undo the release.
+say() {
+    printf '%s\n' "$*" || true
+}
+
+# Copies the output of `kalam migrate`, and logs the breaking migrations. Other lines can contain secrets.
+log_breaking() {
+    while IFS= read -r line; do
+        case $line in 'breaking '*' was applied'*) say "$line" >>"$log" ;; esac
+        say "$line"
+    done
+}
 
 # Makes a release's backend, page and proxy configuration the active ones. Fails if the proxy or the backend does.
 # Each step checks its status, because `set -e` does not apply in a condition.
@@ -67,33 +82,40 @@ for option; do
 done
 # The log belongs to the previous release, so that it also has the migrations of earlier attempts to replace it.
 log=$previous/later-migrations.log
+trap '' HUP INT PIPE # From here on, an interruption could leave a release active that does not work.
 rm -f .migrated # A pipeline hides the status of its first command.
 # shellcheck source=/dev/null disable=SC2086 # the options are meant to be split
-(set -a && . $variables && kalam migrate $options && touch .migrated) | tee -a "$log"
+(set -a && . $variables && kalam migrate $options && touch .migrated) | log_breaking
 [ -e .migrated ] || exit 1
 kalam --file deploy/backups.sql
 
 # An open page loads its lazy components from the active release, which therefore also gets the hashed assets of the
 # previous ones. An archive has only a release's own assets, so that old ones do not accumulate.
 archives=/opt/assistant/assets
-mkdir -p $archives web/dist/assets
-[ -e assets.tar ] || tar cf assets.tar -C web/dist assets
+for release in "$PWD" "$previous"; do
+    mkdir -p $archives "$release/web/dist/assets"
+    [ -e "$release/assets.tar" ] || tar cf "$release/assets.tar" -C "$release/web/dist" assets
+done
+# The active release has no archive if it has failed, or if an older version of this script has activated it.
+archive=$archives/$(basename "$previous").tar
+[ -e "$archive" ] || cp "$previous/assets.tar" "$archive"
 find $archives -name '*.tar' -print0 | xargs -0 -r -n 1 tar x --skip-old-files -C web/dist -f
 
 if ! switch_to "$PWD"; then
-    echo "The release did not start. See: journalctl ${failed:-}" >&2
+    say "The release did not start. See: journalctl ${failed:-}" >&2
     if [ "$previous" = "$PWD" ]; then
-        echo 'There is no previous release to return to.' >&2
-    elif grep '^breaking .* was applied' "$log" >&2; then
-        echo 'The failed release stays active, because the previous one may not work after a breaking migration.' >&2
-        echo "Release a fix, or return anyway with: sh $previous/deploy/activate.sh" >&2
+        say 'There is no previous release to return to.' >&2
+    elif breaking=$(grep -s '^breaking .* was applied' "$log"); then
+        say "$breaking" >&2
+        say 'The failed release stays active, because the previous one may not work after a breaking migration.' >&2
+        say "Release a fix, or return anyway with: sh $previous/deploy/activate.sh" >&2
     else
         # A page may have been opened since the switch. Failing to serve it must not prevent the return.
         tar xf assets.tar --skip-old-files -C "$previous/web/dist" || true
         if switch_to "$previous"; then
-            echo "Returned to $previous. The migrations and the database's configuration were not undone." >&2
+            say "Returned to $previous. The migrations and the database's configuration were not undone." >&2
         else
-            echo "Returned to $previous, which did not start either." >&2
+            say "Returned to $previous, which did not start either." >&2
         fi
     fi
     exit 1
@@ -109,4 +131,4 @@ ls -t $archives/*.tar | tail -n +6 | xargs rm -f
 if [ -n "$prune" ]; then
     kalam migrate --prune
 fi
-echo "Activated $PWD"
+say "Activated $PWD"

@@ -33,8 +33,8 @@ async function createMachine(t: TestContext, database?: Server) {
     touch etc/kalamdb/server.toml && kalam init --template team-chat app &&
     sed -i -E "s,/(etc|opt)/,$PWD&,g" app/deploy/activate.sh`);
 
-  const activate = (name: string, status = 0) =>
-    p.run(`ROOT=$PWD PATH=$PWD/bin:$PATH sh opt/assistant/${name}/deploy/activate.sh`, status);
+  const command = (name: string) => `ROOT=$PWD PATH=$PWD/bin:$PATH sh opt/assistant/${name}/deploy/activate.sh`;
+  const activate = (name: string, status = 0) => p.run(command(name), status);
   async function release(name: string, files: Record<string, string> = {}, status = 0) {
     const dir = `opt/assistant/${name}`;
     for (const [path, text] of Object.entries({ 'web/dist/index.html': name, ...files })) {
@@ -49,7 +49,7 @@ async function createMachine(t: TestContext, database?: Server) {
     assert.equal(p.read('running/proxy'), `# ${name}\n`);
     assert.ok(p.read('etc/systemd/system/assistant.service').endsWith(`# ${name}\n`));
   }
-  return { p, activate, release, assertActive };
+  return { p, command, activate, release, assertActive };
 }
 
 test('the previous release returns if the backend or the proxy fails', async (t) => {
@@ -64,10 +64,21 @@ test('the previous release returns if the backend or the proxy fails', async (t)
   }
 });
 
+test('the previous release also returns after the connection has closed, and releases never overlap', async (t) => {
+  const { p, command, release, assertActive } = await createMachine(t);
+  await release('good');
+  await release('bad', { silent: '' }, 1);
+  p.write('bin/curl', `#!/bin/sh\nkill -HUP $PPID\n${PROGRAMS.curl}`);
+  await p.run(`exec 3> >(true); wait $!; ${command('bad')} >&3 2>&3`, 1);
+  assertActive('good');
+
+  assert.match(await p.run(`flock opt/assistant/lock sh -c '${command('bad')}'`, 1), /^Another release/);
+});
+
 test('a failed release stays active after a breaking migration, even that of an earlier attempt', async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
-  const { activate, release, assertActive } = await createMachine(t, server);
+  const { p, activate, release, assertActive } = await createMachine(t, server);
   const start = { 'migrations/1_start.sql': 'CREATE TABLE notes (id INT PRIMARY KEY, body TEXT);' };
   const drop = { ...start, 'migrations/2_drop.sql': '-- kalam: allow-breaking\nALTER TABLE notes DROP body;' };
   await release('one', start);
@@ -80,6 +91,11 @@ test('a failed release stays active after a breaking migration, even that of an 
   await activate('one');
   await release('three', { ...drop, 'migrations/3_add.sql': 'ALTER TABLE notes ADD title TEXT;', silent: '' }, 1);
   assertActive('one');
+
+  // The rows of a migration can contain secrets, so they are shown but not stored.
+  const add = { ...drop, 'migrations/3_add.sql': 'ALTER TABLE notes ADD title TEXT;' };
+  assert.match(await release('four', { ...add, 'migrations/4_key.sql': "SELECT 'sec' || 'ret-key'" }), /secret-key/);
+  await p.run('grep -r secret-key opt', 1);
 });
 
 test('the check names the settings that differ in production, without their values', async (t) => {
@@ -133,6 +149,12 @@ test('a release serves the assets of the five working releases before it', async
   await release('g', assets('g'));
   assert.equal(await served(), 'b.js c.js d.js e.js f.js g.js');
   assert.equal(p.read(`${CURRENT}/web/dist/assets/unhashed`), 'g');
+
+  // The script of version 0.1.0 has not archived the assets of the active release.
+  await p.run(`rm -r opt/assistant/assets ${CURRENT}/assets.tar ${CURRENT}/web/dist/assets/[b-f].js`);
+  await release('h', assets('h'));
+  await release('i', assets('i'));
+  assert.equal(await served(), 'g.js h.js i.js');
 });
 
 test('a released backend is an ES module that finds its files as in development', async (t) => {
