@@ -168,6 +168,7 @@ test('the list has only the declarations of the query files, and is equal everyw
 
   // Components, comments, server actions, paths and line endings do not matter.
   p.write('src/page.tsx', "// kalam: allow\nexport const A = 'SELECT 2'; client.sql(A); client.sql`SELECT 3`");
+  p.write('src/list.ts', "// Sorted, because server clocks differ.\nconst LIST = 'SELECT 7';\nexport { LIST };");
   p.write('src/action.ts', "function pay() { 'use server'; const GRANT = 'SELECT 6'; backend.sql(GRANT); }");
   p.write('kalam.toml', config('queries.py', 'src/z.ts'));
   await p.run(`mv src/a.ts src/z.ts && sed -i 's/\\r//' src/z.ts && sed -i 's/$/\\r/' migrations/allowed.sql`);
@@ -178,6 +179,7 @@ test('the list has only the declarations of the query files, and is equal everyw
     'src/*.ts': /line 5: queries.allowed must name each file without wildcards/,
     'src/missing.ts': /src\/missing.ts/,
     'src/page.tsx': /src\/page.tsx:1: a query file must end in/,
+    'src/list.ts': /src\/list.ts:3: a query file cannot have a list of exports/,
     'src/action.ts': /src\/action.ts:1: a query file cannot contain "use server"/,
   })) {
     p.write('kalam.toml', config(path));

@@ -135,6 +135,10 @@ static enum kl_rc read_script(struct reader *r) {
         depth += kl_js_is_sign(s->now, "([{") - kl_js_is_sign(s->now, ")]}");
         bool is_function = kl_js_is(s->now, "function") || (kl_js_is(s->now, ">") && kl_js_is(s->previous, "="));
         if (depth == 0 && kl_js_is(s->now, "export") && !kl_js_is(s->previous, ".")) {
+            if (kl_js_is_sign(kl_js_peek(*s), "{*")) {
+                return reject(
+                    r, s->now.line, "a query file cannot have a list of exports, or export another file", FORMS);
+            }
             in_value = take(s, "const") || take(s, "let") || take(s, "var") || take(s, "default");
             if (kl_js_is(s->now, "const")) {
                 read_constant(r);
@@ -216,6 +220,17 @@ static enum kl_rc read_python(struct reader *r) {
     return KL_OK;
 }
 
+/* Returns the first occurrence of a phrase that starts a word, or NULL. */
+static const char *find_phrase(struct kl_slice source, const char *phrase) {
+    for (size_t i = 0; i < source.len; i++) {
+        const bool starts_word = i == 0 || !isalpha((unsigned char)source.ptr[i - 1]);
+        if (starts_word && kl_slice_starts_with(kl_slice_from(source, i), kl_slice_str(phrase))) {
+            return source.ptr + i;
+        }
+    }
+    return NULL;
+}
+
 enum kl_rc kl_types__declared(
     struct kl_slice source, const char *path, struct kl_types_queries *out, struct kl_err *err) {
     static const char *const server_marks[] = {"use server", "server-only"};
@@ -228,7 +243,7 @@ enum kl_rc kl_types__declared(
         return reject(&r, 1, "the file is not valid UTF-8", "Save it in that encoding.");
     }
     for (size_t i = 0; i < KL_LEN(server_marks); i++) {
-        const char *at = memmem(source.ptr, source.len, server_marks[i], strlen(server_marks[i]));
+        const char *at = find_phrase(source, server_marks[i]);
         if (at != NULL) {
             return reject(&r, line_at(source, at), "a query file cannot contain \"use server\" or \"server-only\"",
                 "Every user can run the queries of this file. Move the server's code to another file.");
