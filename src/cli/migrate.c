@@ -226,16 +226,24 @@ static void show_results(struct kl_cli *cli, const json_t *results) {
     }
 }
 
-/* Prints that a file is complete. A release script must not return to the previous release after a breaking one. */
-static void report_applied(const struct runner *r, const struct kl_migration *m) {
+/* Prints the line after which a release script must not return to the previous release. */
+static void report_breaking(const struct runner *r, const struct kl_migration *m, const char *extent) {
     const struct kl_project_options *o = &r->cli->options.project;
+    if (o->command == KL_PROJECT_MIGRATE && !o->check) {
+        kl_project__log(
+            r->cli, "breaking", "%s was applied%s, so earlier releases may no longer work", m->name, extent);
+    }
+}
+
+/* Prints that a file is complete. */
+static void report_applied(const struct runner *r, const struct kl_migration *m) {
     if (r->n_summarized == 0) {
         kl_project__log(r->cli, "migrate", "%s", m->name);
     } else if (m == &r->list.files[r->list.n - 1]) {
         kl_project__log(r->cli, "migrate", "%zu files, up to %s", r->n_summarized, m->name);
     }
-    if (o->command == KL_PROJECT_MIGRATE && !o->check && (m->allow_breaking || r->requests.n_broken > 0)) {
-        kl_project__log(r->cli, "breaking", "%s was applied, so earlier releases may no longer work", m->name);
+    if (m->allow_breaking || r->requests.n_broken > 0) {
+        report_breaking(r, m, "");
     }
 }
 
@@ -570,12 +578,16 @@ static bool claim_and_run(struct runner *r, const struct kl_migration *m) {
 
     for (; claimed > 0 && r->steps < m->n_steps; r->steps++) {
         bool is_checked = false;
+        const size_t n_broken = r->requests.n_broken;
         const enum outcome outcome = run_step(r, m, &is_checked);
         if (outcome == DISCONNECTED || (outcome == REJECTED && is_outcome_unknown(&r->reply))) {
             const char *message = "the outcome of this statement is unknown";
             return kl_migrate__fail_at(r->cli, m, m->steps[r->steps].offset, message, RESOLVE_HINT);
         }
         const bool passes = outcome == DONE && (is_checked || check_after_step(r, m));
+        if (outcome == DONE && r->requests.n_broken > n_broken && r->steps + 1 < m->n_steps) {
+            report_breaking(r, m, " in part"); /* a run that resumes the file no longer sees these entries break */
+        }
         claimed = finish_step(r, m, outcome == DONE, passes && r->steps + 1 < m->n_steps);
         if (!passes) {
             return false;

@@ -86,13 +86,27 @@ static bool list_files(struct kl_migrations *list, struct kl_cli *cli) {
     return ok;
 }
 
+/* Returns the first line comment that is not inside a block comment, or NULL. The text has only comments. */
+static const char *find_line_comment(const char *at, const char *end) {
+    for (int depth = 0; end - at >= 2; at++) {
+        if (depth == 0 && memcmp(at, "--", 2) == 0) {
+            return at;
+        }
+        const int change = (memcmp(at, "/*", 2) == 0) - (memcmp(at, "*/", 2) == 0);
+        depth += change;
+        at += change != 0;
+    }
+    return NULL;
+}
+
 /* Reads the directives in the comments before the first statement. */
 static bool read_directives(struct kl_cli *cli, struct kl_migration *m) {
     const char *at = m->text.data, *end = at + m->steps[0].offset;
-    while ((at = memmem(at, (size_t)(end - at), "--", 2)) != NULL) {
+    while ((at = find_line_comment(at, end)) != NULL) {
         at += 2;
         const char *newline = memchr(at, '\n', (size_t)(end - at));
         struct kl_slice line = kl_slice_trim(kl_slice(at, (size_t)((newline != NULL ? newline : end) - at)));
+        at = line.ptr + line.len;
         const char *colon = memchr(line.ptr, ':', line.len);
         size_t n = colon != NULL ? (size_t)(colon - line.ptr) : 0;
         if (!kl_slice_ieq_str(kl_slice_trim(kl_slice_head(line, n)), "kalam")) {

@@ -137,6 +137,31 @@ static bool detect_old_server(struct query *q) {
     return true;
 }
 
+/* Returns the name of a row's entry, which the caller frees. */
+static char *entry_name(const json_t *row) {
+    return is_operation(row) ? kl_xstrdup(field(row, NAME))
+                             : kl_xprintf("%s.%s", field(row, NAMESPACE), field(row, NAME));
+}
+
+/* Returns the rows that bind, in a new array. The first call names the allowed statements that do not, because a
+ * request can work although it does not bind: the values of its parameters may determine their types. */
+static json_t *select_working(struct kl_listed_requests *l, const json_t *rows) {
+    json_t *working = json_array(), *row;
+    size_t i;
+    json_array_foreach(rows, i, row) {
+        if (!kl_slice_starts_with(kl_slice_str(field(row, DESCRIPTION)), KL_S("{\"error\""))) {
+            json_array_append(working, row);
+        } else if (!l->was_read && !is_operation(row)) {
+            json_auto_t *description = json_loads(field(row, DESCRIPTION), 0, NULL);
+            kl_autofree char *name = entry_name(row);
+            kl_project__log(
+                l->cli, "skipped", "%s cannot be checked: %s", name, kl_project__text(description, "error"));
+        }
+    }
+    l->was_read = true;
+    return working;
+}
+
 /* Returns an object that maps the id of each row to the row. If entries overlap, one with REPEAT admits the most. */
 static json_t *index_rows(const json_t *rows) {
     json_t *by_id = json_object(), *row;
@@ -158,11 +183,12 @@ bool kl_listed_requests_read(
     if (l->is_unsupported) {
         return true;
     }
-    if (!run(&q, REQUESTS " WHERE description NOT LIKE '{\"error\"%'")) {
+    if (!run(&q, REQUESTS)) {
         return q.reply.failed && (detect_old_server(&q) || kl_project__fail(l->cli, q.reply.hint,
                                                                "cannot bind the listed requests: %s", q.reply.message));
     }
-    json_object_update_new(l->working, index_rows(rows_of(&q)));
+    json_auto_t *rows = select_working(l, rows_of(&q));
+    json_object_update_new(l->working, index_rows(rows));
     return true;
 }
 
@@ -185,12 +211,6 @@ static bool find_reason(struct query *q, const json_t *old, const json_t *now, c
         *ret_reason = compare_descriptions(field(old, DESCRIPTION), field(now, DESCRIPTION));
     }
     return true;
-}
-
-/* Returns the name of a row's entry, which the caller frees. */
-static char *entry_name(const json_t *row) {
-    return is_operation(row) ? kl_xstrdup(field(row, NAME))
-                             : kl_xprintf("%s.%s", field(row, NAMESPACE), field(row, NAME));
 }
 
 /* Maps the name of each broken entry in `broken` to the row and reason of its first broken request. */

@@ -8,7 +8,8 @@
 #include "sql/sql.h"
 
 #define NAME_BYTES 65
-#define SEQ KL_ROW_MAX_COLS /* the index of _seq in form.uses */
+#define VARIED_ARGUMENTS ((size_t)6) /* the examples of a call have each combination of so many optional arguments */
+#define SEQ KL_ROW_MAX_COLS          /* the index of _seq in form.uses */
 
 /* The clauses that name a column. A column that is written has its enum kl_privilege instead. */
 enum { IN_WHERE = 32, IN_ORDER = 64, IN_LOOKUP = 128 };
@@ -481,15 +482,25 @@ enum kl_rc kl_sql_each_example(
     return KL_OK;
 }
 
-/* Appends a call with those of the function's first n arguments that are allowed. */
-static void put_call(
-    const char *ns, const struct kl_function *f, const struct kl_function_header *h, size_t n, struct kl_buf *out) {
+static bool allows_argument(const struct kl_function *f, const struct kl_function_header *h, size_t i) {
+    return kl_arguments_have(f->allowed_arguments, kl_slice_str(h->names[i]));
+}
+
+/* Appends a call with the function's allowed arguments. Bit i of `chosen` selects the optional one number i, and the
+ * bit of the last varied argument also selects all later ones. */
+static void put_call(const char *ns, const struct kl_function *f, const struct kl_function_header *h, unsigned chosen,
+    struct kl_buf *out) {
     kl_name_print(ns, out);
     kl_buf_putc(out, '.');
     kl_name_to_sql(kl_slice_str(f->name), out);
     kl_buf_putc(out, '(');
-    for (size_t i = 0, n_params = 0; i < n; i++) {
-        if (kl_arguments_have(f->allowed_arguments, kl_slice_str(h->names[i]))) {
+    for (size_t i = 0, n_params = 0, n_optional = 0; i < h->n_arguments; i++) {
+        bool is_passed = allows_argument(f, h, i);
+        if (is_passed && i + h->n_defaults >= h->n_arguments) {
+            is_passed = chosen & (1U << KL_MIN(n_optional, VARIED_ARGUMENTS - 1));
+            n_optional++;
+        }
+        if (is_passed) {
             kl_buf_puts(out, n_params > 0 ? ", " : "");
             kl_name_to_sql(kl_slice_str(h->names[i]), out);
             kl_buf_printf(out, " => $%zu", ++n_params);
@@ -506,12 +517,17 @@ enum kl_rc kl_sql_each_call_example(
     struct kl_function_header h;
     KL_TRY(kl_sql_function_header(f->definition, &arena, &h, err));
 
-    const size_t counts[] = {h.n_arguments, h.n_arguments - h.n_defaults};
-    for (size_t i = 0; i < (h.n_defaults > 0 ? KL_LEN(counts) : 1); i++) {
+    size_t n_optional = 0;
+    for (size_t i = h.n_arguments - h.n_defaults; i < h.n_arguments; i++) {
+        n_optional += allows_argument(f, &h, i);
+    }
+
+    /* A new overload can conflict with a single combination of the optional arguments. */
+    for (unsigned chosen = 1U << KL_MIN(n_optional, VARIED_ARGUMENTS); chosen-- > 0;) {
         for (size_t k = kl_function_returns_rows(&h); k < KL_LEN(heads); k++) {
             kl_auto_buf sql = {0};
             kl_buf_puts(&sql, heads[k]);
-            put_call(ns, f, &h, counts[i], &sql);
+            put_call(ns, f, &h, chosen, &sql);
             KL_TRY(sql.failed ? kl_sql__no_memory(err) : visit(ctx, kl_buf_view(&sql), err));
         }
     }

@@ -46,7 +46,7 @@ typedef enum kl_rc kl_sql_visit_example(void *ctx, struct kl_slice sql, struct k
  * SDKs use. An example may be repeated, and the table need not admit it. */
 enum kl_rc kl_sql_each_example(
     const struct kl_table *t, unsigned operation, kl_sql_visit_example *visit, void *ctx, struct kl_err *err);
-/* Does the same for an allowed function of the namespace `ns`, with the most and the fewest arguments. */
+/* Does the same for an allowed function of the namespace `ns`, with combinations of its optional arguments. */
 enum kl_rc kl_sql_each_call_example(
     const char *ns, const struct kl_function *f, kl_sql_visit_example *visit, void *ctx, struct kl_err *err);
 

@@ -22,6 +22,9 @@ CREATE USER TABLE app.tags (id INT PRIMARY KEY, name TEXT, weight INT, note TEXT
 CREATE USER TABLE app.log (id INT PRIMARY KEY, photo FILE, rank INT);
 ${create('a INT, b INT DEFAULT 0')}
 ALLOW CALL app.add(a, b);
+CREATE FUNCTION app.find(a INT DEFAULT 0, b INT DEFAULT 0, c INT DEFAULT 0) RETURNS INT LANGUAGE sql AS 'SELECT 1';
+GRANT EXECUTE ON FUNCTION app.find TO authenticated;
+ALLOW CALL app.find(a, b, c);
 ALLOW INSERT (id, name, note), UPDATE (weight) ON app.tags;
 ALLOW STATEMENT app.ranked WITH (REPEAT) AS 'SELECT id FROM log WHERE rank IN ($1)';
 ALLOW STATEMENT app.upload WITH (TRANSACTION) AS 'SELECT 1',
@@ -67,6 +70,9 @@ test('a file that breaks a listed request is rolled back', async (t) => {
   const output = await p.rejects(`${AMBIGUOUS} SET ROLE ann;`, /ambiguous/);
   assert.match(output, /last use: 20\d\d-/);
   assert.match(output, /--prune[^]*allow-breaking/);
+  assert.deepEqual(output.match(/^skipped .*/gm), [
+    'skipped  app.invalid cannot be checked: column "missing" does not exist',
+  ]);
 
   const replace = `DROP FUNCTION app.add;`;
   const cases: [string, RegExp][] = [
@@ -91,6 +97,8 @@ test('a file that breaks a listed request is rolled back', async (t) => {
     [`${replace} ${create('a INT, c INT, b INT DEFAULT 0')} ALLOW CALL app.add(a, b, c)`, /ALLOW CALL app.add/],
     [`${replace} ${create('a INT, b INT')} ALLOW CALL app.add(a, b)`, /ALLOW CALL app.add/],
     [`${replace} ${create('a INT, b INT DEFAULT 0', 'BIGINT')} ALLOW CALL app.add(a, b)`, /to BIGINT/],
+    ["CREATE FUNCTION app.find(b INT) RETURNS INT LANGUAGE sql AS 'SELECT 2'", /ALLOW CALL app.find/],
+    ["CREATE FUNCTION app.find(a INT, c INT) RETURNS INT LANGUAGE sql AS 'SELECT 2'", /ALLOW CALL app.find/],
   ];
   for (const [sql, reason] of cases) {
     await p.rejects(sql, reason);
@@ -113,6 +121,7 @@ test('allow-breaking and pruning turn errors into warnings', async (t) => {
   const p = await setup(t);
   const isBreaking = (name: string) => new RegExp(`^warning [^]*^breaking ${name} was applied`, 'm');
   await p.rejects(AMBIGUOUS, /auto_list/, '--will-prune');
+  await p.rejects(`/* /* off: */\n-- kalam: allow-breaking\n*/ ${AMBIGUOUS}`, /auto_list/);
   p.write('migrations/allowed.sql', `${GENERATED}one_ba9876543210 AS 'SELECT body FROM app.messages';`);
   await p.rejects(AMBIGUOUS, /auto_list/, '--allow-breaking 1_start.sql');
   await p.rejects('ALTER TABLE app.log DROP rank', /app.ranked/, '--prune');
@@ -128,7 +137,7 @@ test('allow-breaking and pruning turn errors into warnings', async (t) => {
 
   p.write('migrations/3_option.sql', 'ALTER TABLE app.log DROP rank');
   assert.match(await p.run('kalam migrate --allow-breaking migrations/3_option.sql'), isBreaking('3_option.sql'));
-  p.write('migrations/4_directive.sql', '-- kalam: allow-breaking\nDROP TABLE app.tags');
+  p.write('migrations/4_directive.sql', '-- not /* nested\n/**/-- kalam: allow-breaking\nDROP TABLE app.tags');
   assert.match(await p.run('kalam migrate'), isBreaking('4_directive.sql'));
 });
 
@@ -143,11 +152,15 @@ async function checkSteps(t: TestContext, server?: Server) {
     ALLOW CALL app.add(a, b); COMMIT;`;
   const steps = () => p.root.value('SELECT steps FROM dba.migrations WHERE version = 2 AND running_since IS NULL');
   p.write(NEXT, `${safe} ${AMBIGUOUS} ALTER TABLE app.tags ADD b INT;`);
-  assert.match(await p.run('kalam migrate', 1), /Statement 6 of 2_next.sql was rolled back/);
+  const rolledBack = await p.run('kalam migrate', 1);
+  assert.match(rolledBack, /Statement 6 of 2_next.sql was rolled back/);
+  assert.doesNotMatch(rolledBack, /was applied/);
   assert.equal(await steps(), 5);
 
   p.write(NEXT, `${safe} DO $$ BEGIN ${AMBIGUOUS} END $$; ALTER TABLE app.tags ADD b INT;`);
-  assert.match(await p.run('kalam migrate', 1), /ambiguous[^]*Statement 6 .* stays applied/);
+  const output = await p.run('kalam migrate', 1);
+  assert.match(output, /ambiguous[^]*Statement 6 .* stays applied/);
+  assert.match(output, /^breaking 2_next.sql was applied in part/m);
   assert.equal(await steps(), 6);
   return p;
 }
