@@ -63,6 +63,15 @@ enum kl_rc kl_auth_need_sequence(const struct kl_session *s, const struct kl_tab
     return KL_E_PERMISSION_DENIED;
 }
 
+enum kl_rc kl_auth_need_next_default(
+    const struct kl_session *s, const struct kl_table *t, const struct kl_column *c, struct kl_err *err) {
+    const enum kl_sequence_kind kind = c->def.sequence.kind;
+    if (kind != KL_SEQUENCE_SERIAL && kind != KL_SEQUENCE_STANDALONE) {
+        return KL_OK; /* an identity column needs no privilege */
+    }
+    return kl_auth_need_sequence(s, t, c, KL_SEQUENCE_ADVANCE, err);
+}
+
 bool kl_auth_may_execute(const struct kl_session *s, unsigned roles) {
     return kl_role_is_admin(s->role) || s->in_definer || roles & kl_auth_policy_role(s);
 }

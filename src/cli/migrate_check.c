@@ -67,6 +67,23 @@ static bool is_required(const json_t *column) {
     return column != NULL && !is_nullable(column) && !kl_types__has_default(column);
 }
 
+/* Returns true if two definitions of a column have the same type. The data type of an enum is TEXT. */
+static bool has_same_type(const json_t *old, const json_t *now) {
+    return json_equal(json_object_get(old, "data_type"), json_object_get(now, "data_type")) &&
+           (json_object_get(old, "enum_labels") == NULL) == (json_object_get(now, "enum_labels") == NULL);
+}
+
+static bool has_lost_label(const json_t *old, const json_t *now) {
+    const json_t *before = json_object_get(old, "enum_labels"), *after = json_object_get(now, "enum_labels");
+    size_t n_found = 0;
+    for (size_t i = 0; i < json_array_size(before); i++) {
+        for (size_t k = 0; k < json_array_size(after); k++) {
+            n_found += json_equal(json_array_get(before, i), json_array_get(after, k));
+        }
+    }
+    return n_found < json_array_size(before);
+}
+
 /* Describes how a column's change breaks clients, or returns NULL if it does not. One definition may be NULL. */
 static const char *column_change(const json_t *old, const json_t *now, bool has_rows) {
     if (now == NULL) {
@@ -76,8 +93,11 @@ static const char *column_change(const json_t *old, const json_t *now, bool has_
         !json_equal(json_object_get(old, "ordinal_position"), json_object_get(now, "ordinal_position"))) {
         return "was replaced by another column";
     }
-    if (old != NULL && !json_equal(json_object_get(old, "data_type"), json_object_get(now, "data_type"))) {
+    if (old != NULL && !has_same_type(old, now)) {
         return "has another type";
+    }
+    if (has_lost_label(old, now)) {
+        return "has lost a label of its enum";
     }
     if (is_nullable(old) && !is_nullable(now)) {
         return "became NOT NULL";

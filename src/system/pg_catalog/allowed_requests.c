@@ -9,6 +9,8 @@
  *
  * "omitted" has the columns for which an INSERT supplies no value, although they require one. That is not an error,
  * because a trigger may fill them. */
+#include "auth/sequence_privilege.h"
+#include "catalog/sequence.h"
 #include "sql/bind/routine/call.h"
 #include "sql/operations.h"
 #include "sql/plan/merge.h"
@@ -82,14 +84,32 @@ static bool supplies_column(const struct kl_plan_insert *insert, size_t col) {
     return supplies;
 }
 
-static void add_omitted(struct binding *b, const struct kl_table *t, const struct kl_plan_insert *insert) {
+/* Fails if the user lacks the privilege on the sequence of a column's default, which binding does not require. */
+static enum kl_rc check_default(
+    const struct binding *b, const struct kl_table *t, const struct kl_column *c, struct kl_err *err) {
+    if (c->def.kind == KL_DEFAULT_NEXTVAL) {
+        struct kl_table *sequence;
+        KL_TRY(kl_cat_default_sequence(b->cat, t, &c->def, &sequence, err));
+        return kl_auth_need_next_default(&b->session, sequence, &sequence->cols[0], err);
+    }
+    return c->def.kind == KL_DEFAULT_SEQUENCE ? kl_auth_need_next_default(&b->session, t, c, err) : KL_OK;
+}
+
+/* Checks the defaults that an INSERT uses, and records the required columns that it omits. */
+static enum kl_rc add_omitted(
+    struct binding *b, const struct kl_table *t, const struct kl_plan_insert *insert, struct kl_err *err) {
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (kl_sql_column_is_required(&t->cols[i]) && !supplies_column(insert, i)) {
+        if (supplies_column(insert, i)) {
+            continue;
+        }
+        KL_TRY(check_default(b, t, &t->cols[i], err));
+        if (kl_sql_column_is_required(&t->cols[i])) {
             kl_autofree char *name = kl_xprintf("%s.%s", t->qualified.ptr, t->cols[i].name);
             kl_buf_puts(&b->omitted, b->omitted.len > 0 ? "," : "");
             kl_json_str(&b->omitted, kl_slice_str(name));
         }
     }
+    return KL_OK;
 }
 
 /* Records the properties of the plan of a statement, or of one of its steps. */
@@ -98,12 +118,12 @@ static enum kl_rc add_plan(struct binding *b, const struct kl_plan *p, bool is_l
         add_result(b, p);
     }
     if (p->kind == KL_PLAN_INSERT) {
-        add_omitted(b, p->table, p->insert);
+        KL_TRY(add_omitted(b, p->table, p->insert, err));
     }
     for (size_t i = 0; p->kind == KL_PLAN_MERGE && i < p->merge->n_actions; i++) {
         const struct kl_merge_action *action = &p->merge->actions[i];
         if (!action->does_nothing && action->kind == KL_PLAN_INSERT) {
-            add_omitted(b, p->table, action->insert);
+            KL_TRY(add_omitted(b, p->table, action->insert, err));
         }
     }
     if (p->kind == KL_PLAN_USE) {

@@ -28,10 +28,7 @@ enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int6
         ref.column = &sequence->cols[0];
     }
 
-    enum kl_sequence_kind kind = ref.column->def.sequence.kind;
-    if (kind == KL_SEQUENCE_SERIAL || kind == KL_SEQUENCE_STANDALONE) { /* an identity column needs no privilege */
-        KL_TRY(kl_auth_need_sequence(d->cmd->ctx->session, ref.table, ref.column, KL_SEQUENCE_ADVANCE, err));
-    }
+    KL_TRY(kl_auth_need_next_default(d->cmd->ctx->session, ref.table, ref.column, err));
 
     /* A standalone sequence can have a wider type than the column. */
     int64_t max = kl_sequence_max(&(struct kl_sequence){.max = INT64_MAX}, c->type);

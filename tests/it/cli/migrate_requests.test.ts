@@ -34,6 +34,9 @@ ALLOW STATEMENT app.twice AS 'SELECT 1 FROM messages WHERE id = $1 OR serial = $
 CREATE USER TABLE app.devices (id UUID PRIMARY KEY, name TEXT) WITH (HISTORY = '1 day');
 ALLOW STATEMENT app.device AS 'SUBSCRIBE TO devices WHERE id = $1';
 ALLOW STATEMENT app.past AS 'SELECT name FROM devices WHERE id = $1 AS OF $2';
+CREATE SEQUENCE app.tickets;
+CREATE USER TABLE app.visits (id SERIAL PRIMARY KEY, ticket BIGINT DEFAULT nextval('app.tickets'));
+ALLOW INSERT () ON app.visits;
 ALLOW STATEMENT app.invalid AS 'SELECT missing FROM rooms';`;
 
 async function setup(t: TestContext, existing?: Server) {
@@ -84,6 +87,8 @@ test('a file that breaks a listed request is rolled back', async (t) => {
     ['ALTER TABLE app.messages ALTER serial TYPE UUID USING NULL', /app.twice/],
     ['ALTER TABLE app.devices DROP name', /app.device: .*lost[^]*app.past: .*"name"/],
     ['ALTER TABLE app.log ADD size INT NOT NULL', /app.upload: it inserts no value for app.log.size/],
+    ['REVOKE ALL ON SEQUENCE app.visits_id_seq FROM authenticated', /ON app.visits: .*sequence visits_id_seq/],
+    ['REVOKE ALL ON SEQUENCE app.tickets FROM authenticated', /ON app.visits: .*sequence tickets/],
     ['DROP ALLOWED STATEMENT app.upload', /app.upload: the entry was dropped/],
     [
       "DROP ALLOWED STATEMENT app.ranked; ALLOW STATEMENT app.ranked AS 'SELECT id FROM log WHERE rank IN ($1)'",
@@ -215,15 +220,19 @@ test('only administrators can bind the list, which runs nothing', async (t) => {
 test('--check binds the entries of the files, and notices replaced tables and columns', async (t) => {
   const p = createProject(t, {
     'migrations/1_start.sql': `${START} CREATE VIEW app.v AS SELECT 1 AS one;
-      CREATE TABLE app.other (id INT PRIMARY KEY); CREATE TABLE app.kept (id INT PRIMARY KEY, a INT, b INT);`,
+      CREATE TABLE app.other (id INT PRIMARY KEY); CREATE TABLE app.kept (id INT PRIMARY KEY, a INT, b INT);
+      CREATE TYPE app.mood AS ENUM ('sad'); CREATE TABLE app.days (id INT PRIMARY KEY, mood app.mood, word TEXT);`,
     'migrations/2_safe.sql': `DROP VIEW app.v; CREATE VIEW app.v AS SELECT 2 AS zero, 1 AS one; TRUNCATE app.other;
-      ALTER TABLE app.kept ALTER a TYPE INT USING a + 1;`,
+      ALTER TABLE app.kept ALTER a TYPE INT USING a + 1; ALTER TYPE app.mood ADD VALUE 'glad' BEFORE 'sad';`,
     'migrations/3_unsafe.sql': `DROP TABLE app.other; CREATE TABLE app.other (id INT PRIMARY KEY);
-      ALTER TABLE app.kept DROP b; ALTER TABLE app.kept ADD b INT; ALTER TABLE app.log ADD title TEXT;`,
+      ALTER TABLE app.kept DROP b; ALTER TABLE app.kept ADD b INT; ALTER TABLE app.log ADD title TEXT;
+      ALTER TYPE app.mood RENAME VALUE 'sad' TO 'blue'; ALTER TABLE app.days ALTER word TYPE app.mood USING NULL;`,
   });
   assert.deepEqual((await p.run('kalam migrate --check', 1)).match(/(?<=^breaking ).*/gm)?.sort(), [
     'app.everything: the result has another column named "title"',
     'app.other was replaced by another object',
+    'column app.days.mood has lost a label of its enum',
+    'column app.days.word has another type',
     'column app.kept.b was replaced by another column',
   ]);
   await p.run('kalam migrate --check --allow-breaking 3_unsafe.sql');
