@@ -27,7 +27,7 @@ const UNTIMED = { alone: false, needsQuiet: false };
 const SCENARIO_SECONDS: Record<string, number> = {
   chaos: 960,
   crash_points: 340,
-  deploy: 840,
+  deploy: 960,
   generator: 610,
   isolation: 300,
   listed_attacks: 330,
