@@ -23,8 +23,8 @@ static const char *const keywords[] = {"ACK", "ADD", "ALL", "ALTER", "AND", "AS"
     "PUBLISH TO", "QUERY", "RENAME", "RESTORE DATABASE", "RESTORE TABLE", "RESTORE USER", "RETURNING", "ROLE",
     "ROLLBACK", "SCOPE", "SELECT", "SET", "SHARED", "SHOW", "SINCE", "SMALLINT", "SNOWFLAKE_ID", "STORAGE", "STREAM",
     "SUBSCRIBE TO", "TABLE", "TABLES", "TEXT", "THEN", "TIME", "TIMESTAMP", "TOKEN", "TOPIC", "TOPICS", "TRUE",
-    "TRUNCATE", "TYPE", "UNDO", "UNION", "UNTIL", "UPDATE", "USE", "USER", "UUID", "VALUES", "VIEW", "WHEN", "WHERE",
-    "WITH"};
+    "TRUNCATE", "TYPE", "UNDO", "UNION", "UNTIL", "UPDATE", "USE", "USER", "UUID", "VALUES", "VERIFY BACKUP", "VIEW",
+    "WHEN", "WHERE", "WITH"};
 
 void kl_words_free(struct kl_words *words) {
     if (words != NULL) {

@@ -168,8 +168,8 @@ struct kl_split_part {
 void kl_cli__split_next(struct kl_slice all, size_t *pos, struct kl_split_part *ret);
 /* Returns true if the text starts with BEGIN or START TRANSACTION. */
 bool kl_cli__begins_transaction(struct kl_slice text);
-/* Returns true if the SQL text starts with a BACKUP or RESTORE statement. */
-bool kl_cli__is_backup_or_restore(struct kl_slice text);
+/* Returns true if the SQL text starts with BACKUP, RESTORE or VERIFY BACKUP. */
+bool kl_cli__starts_backup_job(struct kl_slice text);
 /* Returns true if the text starts with a statement that commits or rolls back a whole transaction. */
 bool kl_cli__ends_transaction(struct kl_slice text);
 /* Returns the offset of statement `number`, counting from 1 at offset `from`, or SIZE_MAX if there is no such

@@ -213,7 +213,7 @@ bool kl_cli__run_sql(struct kl_cli *cli, struct kl_slice sql, const struct kl_cl
     }
     kl_cli__hide_columns(&reply, sql);
     /* A failed request may carry the results of the statements before the one that failed. */
-    bool ok = !reply.failed && kl_cli__is_backup_or_restore(sql)
+    bool ok = !reply.failed && kl_cli__starts_backup_job(sql)
                   ? kl_cli__show_and_follow(cli, &reply)
                   : show_and_subscribe(cli, &reply, elapsed_ms) && !reply.failed;
     if (reply.failed) {

@@ -114,10 +114,10 @@ static struct kl_slice next_word(struct scan *s) {
     return kl_slice(start, (size_t)(s->p - start));
 }
 
-bool kl_cli__is_backup_or_restore(struct kl_slice text) {
+bool kl_cli__starts_backup_job(struct kl_slice text) {
     struct scan s = {text.ptr, text.ptr + text.len, 0};
     struct kl_slice first = next_word(&s);
-    return kl_slice_ieq_str(first, "backup") || kl_slice_ieq_str(first, "restore");
+    return kl_slice_ieq_str(first, "backup") || kl_slice_ieq_str(first, "restore") || kl_slice_ieq_str(first, "verify");
 }
 
 bool kl_cli__begins_transaction(struct kl_slice text) {

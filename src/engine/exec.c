@@ -526,6 +526,8 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     case KL_PLAN_BACKUP:
     case KL_PLAN_RESTORE:
     case KL_PLAN_RESTORE_TABLE:
+    case KL_PLAN_SHOW_BACKUPS:
+    case KL_PLAN_VERIFY_BACKUP:
         kl__backup_start(r, s);
         return false;
     case KL_PLAN_DROP_RESTORED_COPY:

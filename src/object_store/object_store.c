@@ -300,10 +300,15 @@ enum kl_rc kl_object_store_list(struct kl_object_store *b, const char *prefix, c
 enum kl_rc kl_object_store_list_directories(struct kl_object_store *b, const char *stem,
     const struct kl_object_store_visitor *v, const struct kl_deadline *until, struct kl_err *err) {
     KL_ASSERT_MAY_CALL_REMOTE();
-    KL_ASSERT(stem[0] != '\0' && strchr(stem, '/') == NULL);
-    enum kl_rc rc = b->config.type == KL_OBJECT_STORE_FILESYSTEM
-                        ? kl_object_store__fs_directories(b, stem, v, until, err)
-                        : kl_object_store__remote_directories(b, stem, v, until, err);
+    const bool is_local = b->config.type == KL_OBJECT_STORE_FILESYSTEM;
+    const char *slash = strrchr(stem, '/');
+    KL_ASSERT(!is_local || slash == NULL);
+    kl_autofree char *parent = kl_xprintf("%.*s", slash != NULL ? (int)(slash + 1 - stem) : 0, stem);
+    enum kl_rc rc = check_path(parent, true, err);
+    if (rc == KL_OK) {
+        rc = is_local ? kl_object_store__fs_directories(b, stem, v, until, err)
+                      : kl_object_store__remote_directories(b, stem, v, until, err);
+    }
     return rc == KL_E_END ? KL_OK : kl_object_store__prefix_error(b, "list", stem, rc, err);
 }
 

@@ -38,6 +38,9 @@ static const struct kl_sink_col storage_check[] = {COLUMN("storage_id", TEXT), C
     COLUMN("readable", BOOLEAN), COLUMN("writable", BOOLEAN), COLUMN("listable", BOOLEAN), COLUMN("deletable", BOOLEAN),
     COLUMN("latency_ms", BIGINT), COLUMN("total_bytes", BIGINT), COLUMN("used_bytes", BIGINT), COLUMN("error", TEXT),
     COLUMN("tested_at", TIMESTAMP)};
+static const struct kl_sink_col backups[] = {COLUMN("path", TEXT), COLUMN("status", TEXT),
+    COLUMN("taken_at", TIMESTAMP), COLUMN("log_until", TIMESTAMP), COLUMN("bytes", BIGINT), COLUMN("schedule", TEXT),
+    COLUMN("contents", TEXT), COLUMN("encrypted", BOOLEAN), COLUMN("database_id", TEXT), COLUMN("problem", TEXT)};
 
 static const struct kl_sink_col undo[] = {
     COLUMN("table_name", TEXT), COLUMN("key", JSON), COLUMN("outcome", TEXT), COLUMN("detail", TEXT)};
@@ -71,6 +74,8 @@ struct kl__columns kl__fixed_columns(const struct kl_bound *b) {
         return COLUMNS(stats);
     case KL_PLAN_CHECK_STORAGE:
         return COLUMNS(storage_check);
+    case KL_PLAN_SHOW_BACKUPS:
+        return COLUMNS(backups);
     case KL_PLAN_CONSUME:
         return COLUMNS(consume);
     case KL_PLAN_ACK:

@@ -378,7 +378,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
 static bool changes_nothing(enum kl_plan_kind k) {
     return k == KL_PLAN_SHOW_STATS || k == KL_PLAN_DESCRIBE || k == KL_PLAN_DESCRIBE_HISTORY ||
            k == KL_PLAN_SUBSCRIBE || kl__is_kill_on_any_node(k) || k == KL_PLAN_KILL_JOB || k == KL_PLAN_BACKUP ||
-           k == KL_PLAN_RESTORE || k == KL_PLAN_RESTORE_TABLE;
+           k == KL_PLAN_RESTORE || k == KL_PLAN_RESTORE_TABLE || k == KL_PLAN_VERIFY_BACKUP;
 }
 
 void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {

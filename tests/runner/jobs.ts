@@ -151,7 +151,7 @@ function encryptedJobs(bundles: string, long: boolean): Job[] {
     : /\/(backup\/(user_data|verify)|durability\/(basics|full_disk)|live\/crash)/;
   return nodeJobs(bundles, 'encrypted', 'tests/it', long)
     .filter((job) => repeated.test(job.name))
-    .filter((job) => !/^encrypted\/backup\/(lost_machine|copies)$/.test(job.name)) // they choose the encryption themselves
+    .filter((job) => !/^encrypted\/backup\/(lost_machine|finding|copies)$/.test(job.name)) // they choose the encryption
     .map((job) => ({
       ...job,
       repeats: job.name.replace('encrypted/', 'it/'),

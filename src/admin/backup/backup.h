@@ -71,7 +71,7 @@ enum kl__backup_kind {
     KL__BACKUP_FILE_ENTRY = 'e',
 };
 
-/* ---- locations and job submission (ddl_backup.c) ---- */
+/* ---- locations and job submission (submit.c) ---- */
 struct kl__backup_location {
     struct kl_backup_rules rules;
     char data[4096], base[4096]; /* buffers for the directories in `rules`; `data` has its symbolic links resolved */
@@ -85,7 +85,7 @@ enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *
 struct kl_slice kl__backup_key(const char *path, char ret[KL__BACKUP_KEY_BYTES]);
 /* Parameters for submitting a backup or restore job. */
 struct kl__backup_request {
-    bool restore;
+    enum kl__backup_action { KL__BACKUP_WRITE, KL__BACKUP_RESTORE, KL__BACKUP_VERIFY } action;
     int64_t restore_time_us; /* target time of a point-in-time restore; 0 restores the state in the backup */
     struct kl_slice ns;      /* namespace to back up or restore; empty means the whole database */
     struct kl_slice users;   /* user pattern of BACKUP USER; empty means all users */
@@ -93,9 +93,12 @@ struct kl__backup_request {
     const char *keyring;      /* location in RESTORE .. KEYRING; NULL or empty if there is none */
     struct kl_slice schedule; /* name of the schedule that requests the backup; empty if a statement does */
 };
-/* Queues a backup or restore job and stores its id in ret_id. Blocks and fails like kl__job_submit. */
+/* Queues a backup, restore or verification job and stores its id in ret_id. Blocks and fails like kl__job_submit. */
 enum kl_rc kl__backup_submit(
     struct kl_engine *e, const struct kl__backup_request *o, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err);
+/* Queues the job of RESTORE TABLE, USER or SHARDS in the same way. restore/table.c describes its subject. */
+enum kl_rc kl__restore_table_submit(struct kl_engine *e, const struct kl_plan *p, const char *path, const char *keyring,
+    char ret_id[KL__JOB_ID_BYTES], struct kl_err *err);
 /* Summary of a backup's manifest, and the node that stores the backup. */
 struct kl__backup_summary {
     char job[KL__JOB_ID_BYTES]; /* id of the job that created the backup; empty if the manifest does not record it */
@@ -127,8 +130,26 @@ const char *kl__backup_split_subject(const struct kl__job *job, struct kl_slice 
 /* Fails if the manifest shows that the backup cannot be restored with, or without, a KEYRING clause. */
 enum kl_rc kl__restore_check_encryption(
     struct kl_engine *e, const struct kl_backup *b, bool has_keyring, struct kl_err *err);
+/* The keys that a statement may use: those of its server, and those of its KEYRING clause. */
+struct kl__key_source {
+    struct kl_engine *engine;
+    const struct kl_backup_rules *rules;
+    struct kl_slice keyring; /* empty without that clause */
+    const _Atomic bool *stop;
+};
+/* Adds those keys. A keyring must have `page`, which contains the database key of the backup. */
+enum kl_rc kl__backup_keys_open(
+    struct kl__backup_keys *k, const struct kl__key_source *source, uint64_t page, struct kl_err *err);
+/* Checks that a backup exists at `path`, that this server has its keys unless there is a KEYRING clause, and that it
+ * contains the namespace `ns` unless that is empty. A backup that is still in progress passes, because it has no
+ * manifest yet. */
+enum kl_rc kl__backup_check_source(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
+    struct kl_slice ns, bool has_keyring, struct kl_err *err);
 /* Returns true if a backup job for this path is queued or running. A restore from the path waits for that job. */
 bool kl__backup_in_progress(struct kl_engine *e, const char *path);
+/* Waits until there is no such job, or *stop is set. On a job's thread, that cannot deadlock, because jobs start in
+ * submission order, so the backup is already running on another thread. */
+void kl__backup_await(struct kl_engine *e, const char *path, const _Atomic bool *stop);
 /* Returns true if the namespace `name` matches the filter `ns`, ignoring case. An empty filter matches all
  * namespaces. */
 static inline bool kl__backup_has_namespace(struct kl_slice ns, const char *name) {
@@ -244,7 +265,7 @@ enum kl_rc kl__backup_rows(struct kl__backup_run *run, struct kl_table *t, uint3
 enum kl_rc kl__backup_user_records(struct kl__backup_run *run, const struct kl_map *tables, bool with_activity,
     uint32_t *ret_file, struct kl_err *err);
 
-/* Starts a BACKUP DATABASE, RESTORE DATABASE or RESTORE TABLE statement. Calls kl__run_resume when it has finished. */
+/* Starts BACKUP, RESTORE, VERIFY BACKUP or SHOW BACKUPS. Calls kl__run_resume when it has finished. */
 void kl__backup_start(struct kl__run *r, struct kl__stmt *s);
 /* Starts ALTER ORIGINAL (adoption.c). Calls kl__run_resume when it has finished. */
 void kl__alter_original_start(struct kl__run *r, struct kl__stmt *s);
@@ -255,6 +276,6 @@ void kl__alter_encryption_start(struct kl__run *r, struct kl__stmt *s);
 /* Starts a CREATE, ALTER or DROP BACKUP SCHEDULE statement (ddl_schedule.c). Calls kl__run_resume when it has
  * finished. */
 void kl__backup_schedule_start(struct kl__run *r, struct kl__stmt *s);
-extern const struct kl__job_kind kl__backup_kind, kl__restore_kind, kl__restore_table_kind;
+extern const struct kl__job_kind kl__backup_kind, kl__restore_kind, kl__restore_table_kind, kl__verify_backup_kind;
 
 #endif

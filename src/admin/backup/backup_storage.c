@@ -322,6 +322,9 @@ enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const str
     snprintf(name, sizeof(name), "data/%06u", number);
     enum kl_rc rc = kl_object_store_get_file(r.blob, object_of(&r, name, object), NULL, file, &r.until, err);
     kl__archive_close(e, r.storage);
+    if (rc == KL_E_NOT_FOUND) {
+        return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: file %s is missing", location, name);
+    }
     return rc;
 }
 
@@ -362,9 +365,9 @@ static enum kl_rc open_in_cluster(struct kl_engine *e, const struct kl_backup_ru
     const struct kl__peer_backup peer = {e, summary.node, location, {.cancelled = &e->stopping}};
     KL_TRY(create_stage(stage, file, err));
     KL_TRY(kl__peer_get_part(&peer, "0", file, err));
-    KL_TRY(kl_backup_open(&unrestricted, stage, ret, err));
+    kl_autofree char *shown = kl_xprintf("%.1000s at node %u", location, summary.node);
+    KL_TRY(kl_backup__open_staged(stage, shown, ret, err));
     (*ret)->node = summary.node;
-    snprintf((*ret)->path, sizeof((*ret)->path), "%.1000s at node %u", location, summary.node);
     return KL_OK;
 }
 
@@ -386,7 +389,7 @@ enum kl_rc kl__backup_open(struct kl_engine *e, const struct kl_backup_rules *ru
     enum kl_rc rc = download_manifest(&r, location, stage, err);
     kl__archive_close(e, r.storage);
     KL_TRY(rc);
-    return kl_backup_open(&unrestricted, stage, ret, err);
+    return kl_backup__open_staged(stage, location, ret, err);
 }
 
 /* ---- reusing the files of the previous backup ----

@@ -1,16 +1,12 @@
-/* The BACKUP and RESTORE statements. They run quick checks of the path in the query pool, and submit a job that does
- * the work. */
+/* The statements BACKUP, RESTORE and VERIFY BACKUP. They run quick checks of the path in the query pool, and submit a
+ * job that does the work. */
 #include "admin/backup/backup.h"
-#include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
-#include "admin/backup/parts.h"
-#include "admin/backup/peer.h"
+#include "admin/backup/listing.h"
 #include "admin/state.h"
 #include "ddl/ddl.h"
-#include "sql/plan/restore.h"
 #include "storage/writer/shard_map.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
@@ -18,161 +14,12 @@
 #define BEGIN_NS (30ll * 1000000000)
 #define POLL_NS 2000000
 
-enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *ret, struct kl_err *err) {
-    static const char *const forbidden[] = {"/etc", "/root", "/var/log"};
-    _Static_assert(sizeof(ret->data) >= 4096, "realpath writes PATH_MAX bytes");
-    if (e->options.data_dir == NULL || realpath(e->options.data_dir, ret->data) == NULL) {
-        return kl_fail(err, KL_E_IO, "the data directory cannot be found: %s",
-            e->options.data_dir != NULL ? strerror(errno) : "none is configured");
-    }
-    /* Relative paths start at the parent of the data directory, unless a backup directory is configured. */
-    struct kl_slice base = kl_slice(ret->data, (size_t)(strrchr(ret->data, '/') - ret->data));
-    if (e->options.backups_dir != NULL && e->options.backups_dir[0] != '\0') {
-        base = kl_slice_str(e->options.backups_dir);
-        while (base.len > 0 && base.ptr[base.len - 1] == '/') {
-            base.len--;
-        }
-        if (e->options.backups_dir[0] != '/' || base.len >= sizeof(ret->base)) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "storage.backups_path must be an absolute path");
-        }
-    }
-    snprintf(ret->base, sizeof(ret->base), "%.*s", KL_FMT(base));
-    ret->rules = (struct kl_backup_rules){
-        .base = ret->base, .forbidden = forbidden, .n_forbidden = KL_LEN(forbidden), .data = ret->data};
-    return KL_OK;
-}
-
-const char *kl__backup_split_subject(const struct kl__job *job, struct kl_slice *ret_keyring) {
-    const char *text = kl__job_subject(job);
-    *ret_keyring = KL_S("");
-    if (text[0] != '+') {
-        return text;
-    }
-    *ret_keyring = kl_slice(text + 1, strcspn(text + 1, "\n"));
-    return text + ret_keyring->len + 2;
-}
-
-struct kl__backup_subject kl__backup_subject(const struct kl__job *job) {
-    const char *text = kl__backup_split_subject(job, &(struct kl_slice){0}), *end = strchr(text, '\n');
-    KL_ASSERT(end != NULL);
-    if (text[0] == '=') {
-        return (struct kl__backup_subject){.users = kl_slice(text + 1, (size_t)(end - text) - 1), .path = end + 1};
-    }
-    const char *at = memchr(text, '@', (size_t)(end - text));
-    return (struct kl__backup_subject){.ns = kl_slice(text, (size_t)((at != NULL ? at : end) - text)),
-        .restore_time_us = at != NULL ? strtoll(at + 1, NULL, 10) : 0,
-        .path = end + 1};
-}
-
-struct kl_slice kl__backup_key(const char *path, char ret[KL__BACKUP_KEY_BYTES]) {
-    return kl_slice(ret, (size_t)snprintf(ret, KL__BACKUP_KEY_BYTES, "backup-%s", path));
-}
-
-bool kl__backup_in_progress(struct kl_engine *e, const char *path) {
-    char key[KL__BACKUP_KEY_BYTES];
-    return kl__job_is_active(e, kl__backup_key(path, key));
-}
-
 /* ---- checks ---- */
-
-/* A backup that is opened only to read its manifest. If the backup is not local, the manifest is downloaded to a
- * temporary staging directory. */
-struct listing {
-    char stage[KL_BACKUP_PATH_MAX];
-    struct kl_backup *backup; /* the opened backup, or NULL */
-};
-
-static void listing_begin(const struct kl_engine *e, struct listing *l) {
-    char id[24];
-    snprintf(id, sizeof(id), "%016llx", (unsigned long long)kl_random_u64());
-    kl__backup_stage(e, id, l->stage);
-    l->backup = NULL;
-}
-
-static void listing_end(struct listing *l) {
-    kl_backup_close(l->backup);
-    kl_dir_remove(l->stage);
-}
-
-enum kl_rc kl__backup_read_summary(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
-    struct kl__backup_summary *ret, struct kl_err *err) {
-    struct listing l;
-    bool remote = kl__backup_is_remote(path);
-    listing_begin(e, &l);
-    *ret = (struct kl__backup_summary){0};
-    enum kl_rc rc =
-        remote ? kl__backup_open(e, rules, path, l.stage, &l.backup, err) : kl_backup_open(rules, path, &l.backup, err);
-    if (rc == KL_OK) {
-        const struct kl_backup_info *a = kl_backup_info(l.backup);
-        *ret = (struct kl__backup_summary){
-            .position = a->position, .log_id = a->log_id, .taken_us = a->taken_us, .database = a->database};
-        snprintf(ret->job, sizeof(ret->job), "%s", a->job != NULL ? a->job : "");
-    }
-    listing_end(&l);
-    return remote || e->cluster == NULL ? rc : kl__peer_find_backup(e, path, rc, ret, err);
-}
-
-static enum kl_rc require_namespace(
-    const struct kl_backup *b, const char *path, struct kl_slice ns, struct kl_err *err) {
-    const struct kl_backup_info *a = kl_backup_info(b);
-    bool found = ns.len == 0;
-    for (size_t i = 0; !found && i < a->n_namespaces; i++) {
-        found = kl_slice_ieq_str(ns, a->namespaces[i]);
-    }
-    return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "the backup in %s has no namespace \"%.*s\"", path, KL_FMT(ns));
-}
-
-enum kl_rc kl__restore_check_encryption(
-    struct kl_engine *e, const struct kl_backup *b, bool has_keyring, struct kl_err *err) {
-    if (!b->is_encrypted && has_keyring) {
-        kl_fail(err, KL_E_EXEC, "cannot use KEYRING because the backup is not encrypted");
-        kl_err_hint(err, "If the backup should be encrypted, it was replaced. Otherwise, omit KEYRING.");
-        return KL_E_EXEC;
-    }
-    if (b->is_encrypted && e->options.user_keys == NULL) {
-        return kl_fail(err, KL_E_EXEC, "the backup is encrypted, but encryption.master_key is not set");
-    }
-    if (!b->is_encrypted || has_keyring) {
-        return KL_OK;
-    }
-    kl__scoped_keys keys = {.store = e->options.user_keys};
-    return kl__backup_keys_get(&keys, b->key.id, &(struct kl_crypto_key){0}, err);
-}
-
-/* Checks that this database can restore from an open backup. */
-static enum kl_rc check_restorable(struct kl_engine *e, struct kl_backup *b, const char *path, struct kl_slice ns,
-    bool has_keyring, struct kl_err *err) {
-    KL_TRY(kl__backup_require_whole(b, err));
-    KL_TRY(require_namespace(b, path, ns, err));
-    return kl__restore_check_encryption(e, b, has_keyring, err);
-}
 
 /* Returns the namespace that the backup must contain, or an empty slice. The log may have created the namespace of a
  * point-in-time restore, so only its job can check that. */
 static struct kl_slice required_namespace(const struct kl_plan *p, struct kl_slice ns) {
     return p->restore_time_us == 0 ? ns : KL_SLICE_NONE;
-}
-
-/* Checks that a backup exists at `path`, and that it contains the namespace `ns` unless that is empty. A backup that is
- * still in progress passes, because it has no manifest yet. */
-static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
-    struct kl_slice ns, bool has_keyring, struct kl_err *err) {
-    struct listing l;
-    if (kl__backup_in_progress(e, path)) {
-        return KL_OK;
-    }
-    listing_begin(e, &l);
-    enum kl_rc rc = kl__backup_open(e, rules, path, l.stage, &l.backup, err);
-    if (rc == KL_OK) {
-        rc = check_restorable(e, l.backup, path, ns, has_keyring, err);
-    }
-    listing_end(&l);
-
-    /* Report a corrupt backup as KL_E_EXEC, so that it is not mistaken for corruption of the server's own data. */
-    if (rc == KL_E_CORRUPT) {
-        rc = err->rc = KL_E_EXEC;
-    }
-    return rc;
 }
 
 /* Resolves the location in a KEYRING clause. The result is empty if the statement has none. */
@@ -187,6 +34,19 @@ static enum kl_rc find_keyring(
         return kl_fail(err, KL_E_INVALID_INPUT, "the location of a keyring must not be empty or contain a line break");
     }
     return kl__backup_find_location(d->run->engine, rules, input, ret, err);
+}
+
+/* Resolves the location of the statement's backup. With FROM SCHEDULE, that is the schedule's newest one. */
+static enum kl_rc find_backup(
+    struct kl__ddl *d, const struct kl_backup_rules *rules, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    if (p->source_schedule.len == 0) {
+        return kl__backup_find_location(d->run->engine, rules, p->text, ret, err);
+    }
+    kl_pool_wait_begin();
+    enum kl_rc rc = kl__backups_find_newest(d, rules, ret, err);
+    kl_pool_wait_end();
+    return rc;
 }
 
 /* Checks that a new backup can be written to `path`. In a cluster, no node may have a backup there, because a path must
@@ -205,63 +65,6 @@ static enum kl_rc check_target(
     kl_fail(err, KL_E_EXISTS, "%s is not empty: node %u has a backup at that path", path, summary.node);
     kl_err_hint(err, "Choose an empty or new directory for each backup.");
     return KL_E_EXISTS;
-}
-
-/* ---- the job ---- */
-
-static void put_member(struct kl_buf *out, const char *name, struct kl_slice value) {
-    if (value.len > 0) {
-        kl_buf_printf(out, "%s\"%s\":", out->len > 1 ? "," : "", name);
-        kl_json_str(out, value);
-    }
-}
-
-static void put_restore_time(struct kl_buf *out, int64_t us) {
-    struct kl_buf timestamp = {0};
-    if (us == KL_RESTORE_LATEST) {
-        put_member(out, "to", KL_S("latest"));
-    } else if (us != 0) {
-        kl_rfc3339(&timestamp, us);
-        put_member(out, "to", kl_buf_view(&timestamp));
-    }
-    kl_buf_deinit(&timestamp);
-}
-
-/* Adds the keyring, if there is one, to a job's parameters and to its allocated subject. */
-static void put_keyring(struct kl_buf *parameters, char **subject, const char *keyring) {
-    if (keyring != NULL && keyring[0] != '\0') {
-        kl_autofree char *rest = *subject;
-        *subject = kl_xprintf("+%s\n%s", keyring, rest);
-        put_member(parameters, "keyring", kl_slice_str(keyring));
-    }
-}
-
-enum kl_rc kl__backup_submit(
-    struct kl_engine *e, const struct kl__backup_request *o, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
-    struct kl_buf parameters = {0};
-    char key[KL__BACKUP_KEY_BYTES], timestamp[24] = "";
-    if (o->restore_time_us != 0) {
-        snprintf(timestamp, sizeof(timestamp), "@%lld", (long long)o->restore_time_us);
-    }
-    char *subject = o->users.len > 0 ? kl_xprintf("=%.*s\n%s", KL_FMT(o->users), o->path)
-                                     : kl_xprintf("%.*s%s\n%s", KL_FMT(o->ns), timestamp, o->path);
-    kl_buf_putc(&parameters, '{');
-    put_member(&parameters, "path", kl_slice_str(o->path));
-    kl_buf_puts(&parameters, o->ns.len == 0 ? ",\"namespace\":null" : "");
-    put_member(&parameters, "namespace", o->ns);
-    put_member(&parameters, "users", o->users);
-    put_restore_time(&parameters, o->restore_time_us);
-    put_keyring(&parameters, &subject, o->keyring);
-    put_member(&parameters, "schedule", o->schedule);
-    kl_buf_putc(&parameters, '}');
-    const struct kl__job_request r = {.kind = o->restore ? "restore" : "backup",
-        .subject = kl_slice_str(subject),
-        .parameters = kl_buf_view(&parameters),
-        .key = o->restore ? KL__RESTORE_KEY : kl__backup_key(o->path, key)};
-    enum kl_rc rc = parameters.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : kl__job_submit(e, &r, ret_id, err);
-    kl_buf_deinit(&parameters);
-    free(subject);
-    return rc;
 }
 
 /* ---- waiting for the backup's snapshot ---- */
@@ -310,15 +113,15 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     struct kl_slice users = backup && p->user != NULL ? p->user->id : KL_SLICE_NONE;
     char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
     KL_TRY(find_keyring(d, &location->rules, keyring, err));
-    KL_TRY(kl__backup_find_location(d->run->engine, &location->rules, p->text, path, err));
+    KL_TRY(find_backup(d, &location->rules, path, err));
     if (backup) {
         KL_TRY(kl__backup_require_keyring(d->run->engine, err));
         KL_TRY(check_target(d->run->engine, &location->rules, path, err));
     } else {
-        KL_TRY(check_source(
+        KL_TRY(kl__backup_check_source(
             d->run->engine, &location->rules, path, required_namespace(p, p->name), keyring[0] != '\0', err));
     }
-    const struct kl__backup_request request = {.restore = !backup,
+    const struct kl__backup_request request = {.action = backup ? KL__BACKUP_WRITE : KL__BACKUP_RESTORE,
         .restore_time_us = p->restore_time_us,
         .ns = p->name,
         .users = users,
@@ -329,41 +132,11 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
         KL_TRY(await_snapshot(d, id, err));
     }
     KL_TRY(kl__run_add_job(d->run, id, err));
-    const char *text =
-        kl_arena_printf(d->run->request->arena, "%s %s '%.*s'. Job ID: %s", users.len > 0 ? "User" : "Database",
-            backup ? "backup started to" : "restore started from", KL_FMT(p->text), id);
+    const struct kl_slice shown = p->source_schedule.len > 0 ? kl_slice_str(path) : p->text;
+    const char *text = kl_arena_printf(d->run->request->arena, "%s %s '%.*s'. Job ID: %s",
+        users.len > 0 ? "User" : "Database", backup ? "backup started to" : "restore started from", KL_FMT(shown), id);
     d->run->message = text != NULL ? kl_slice_str(text) : KL_SLICE_NONE;
     return text != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
-}
-
-/* Submits a job for RESTORE TABLE or RESTORE USER .. FROM. restore/table.c describes the format of the job's parameter
- * string (subject). */
-static enum kl_rc submit_table_job(struct kl_engine *e, const struct kl_plan *p, const char *path, const char *keyring,
-    char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
-    const struct kl_plan_restore_table *t = p->restore_table;
-    char *table = t->name.len > 0 ? kl_xprintf("%.*s.%.*s", KL_FMT(t->ns), KL_FMT(t->name)) : kl_xstrdup("");
-    char *into = t->into_name.len > 0 ? kl_xprintf("%.*s.%.*s", KL_FMT(t->into_ns), KL_FMT(t->into_name)) : NULL;
-    char *subject = kl_xprintf(
-        "%s@%lld\n%s\n%.*s\n%s", table, (long long)p->restore_time_us, into != NULL ? into : "", KL_FMT(t->user), path);
-    struct kl_buf parameters = {0};
-    kl_buf_putc(&parameters, '{');
-    put_member(&parameters, "path", kl_slice_str(path));
-    put_member(&parameters, "table_id", kl_slice_str(table));
-    put_member(&parameters, "user_id", t->user);
-    put_member(&parameters, "into", kl_slice_str(into != NULL ? into : ""));
-    put_restore_time(&parameters, p->restore_time_us);
-    put_keyring(&parameters, &subject, keyring);
-    kl_buf_putc(&parameters, '}');
-    const struct kl__job_request r = {.kind = "restore_table",
-        .subject = kl_slice_str(subject),
-        .parameters = kl_buf_view(&parameters),
-        .key = KL__RESTORE_KEY};
-    enum kl_rc rc = kl__job_submit(e, &r, ret_id, err);
-    kl_buf_deinit(&parameters);
-    free(subject);
-    free(into);
-    free(table);
-    return rc;
 }
 
 /* Checks the source of RESTORE TABLE, USER or SHARDS, submits the job, and sets the result message. */
@@ -378,26 +151,51 @@ static enum kl_rc start_table_job(struct kl__ddl *d, const struct kl__backup_loc
     }
     char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
     KL_TRY(find_keyring(d, &location->rules, keyring, err));
-    KL_TRY(kl__backup_find_location(d->run->engine, &location->rules, d->stmt->bound.plan->text, path, err));
+    KL_TRY(find_backup(d, &location->rules, path, err));
     const struct kl_slice ns = required_namespace(d->stmt->bound.plan, t->ns);
-    KL_TRY(check_source(d->run->engine, &location->rules, path, ns, keyring[0] != '\0', err));
-    KL_TRY(submit_table_job(d->run->engine, d->stmt->bound.plan, path, keyring, id, err));
+    KL_TRY(kl__backup_check_source(d->run->engine, &location->rules, path, ns, keyring[0] != '\0', err));
+    KL_TRY(kl__restore_table_submit(d->run->engine, d->stmt->bound.plan, path, keyring, id, err));
     KL_TRY(kl__run_add_job(d->run, id, err));
     kl__ddl_set_message(d, "%s restore started from '%.400s'. Job ID: %s", what, path, id);
     return KL_OK;
 }
 
-static void start_in_pool(struct kl__ddl *d) {
-    struct kl_err *err = d->run->err;
-    struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
-    kl_err_clear(err);
-    enum kl_rc rc = kl__backup_location(d->run->engine, location, err);
-    if (rc == KL_OK) {
-        bool table = d->stmt->bound.plan->kind == KL_PLAN_RESTORE_TABLE;
-        rc = table ? start_table_job(d, location, err) : start_job(d, location, err);
+/* Checks the source of VERIFY BACKUP, submits the job, and sets the result message. */
+static enum kl_rc start_verify_job(struct kl__ddl *d, const struct kl_backup_rules *rules, struct kl_err *err) {
+    char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
+    KL_TRY(find_keyring(d, rules, keyring, err));
+    KL_TRY(find_backup(d, rules, path, err));
+    KL_TRY(kl__backup_check_source(d->run->engine, rules, path, KL_SLICE_NONE, keyring[0] != '\0', err));
+    const struct kl__backup_request request = {.action = KL__BACKUP_VERIFY, .path = path, .keyring = keyring};
+    KL_TRY(kl__backup_submit(d->run->engine, &request, id, err));
+    KL_TRY(kl__run_add_job(d->run, id, err));
+    kl__ddl_set_message(d, "Verification started for '%.400s'. Job ID: %s", path, id);
+    return KL_OK;
+}
+
+/* Submits the job of a statement, or sends the rows of SHOW BACKUPS. */
+static enum kl_rc run_statement(struct kl__ddl *d, struct kl_err *err) {
+    kl_autofree struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
+    KL_TRY(kl__backup_location(d->run->engine, location, err));
+    switch (d->stmt->bound.plan->kind) {
+    case KL_PLAN_SHOW_BACKUPS: {
+        kl_pool_wait_begin();
+        enum kl_rc rc = kl__backups_show(d, &location->rules, err);
+        kl_pool_wait_end();
+        return rc;
     }
-    free(location);
-    kl__ddl_finish(d, rc);
+    case KL_PLAN_VERIFY_BACKUP:
+        return start_verify_job(d, &location->rules, err);
+    case KL_PLAN_RESTORE_TABLE:
+        return start_table_job(d, location, err);
+    default:
+        return start_job(d, location, err);
+    }
+}
+
+static void start_in_pool(struct kl__ddl *d) {
+    kl_err_clear(d->run->err);
+    kl__ddl_finish(d, run_statement(d, d->run->err));
 }
 
 void kl__backup_start(struct kl__run *r, struct kl__stmt *s) {

@@ -21,9 +21,7 @@
 
 /* ---- directories ---- */
 
-/* Calls `visit` for each name in a directory. Returns false if the directory cannot be opened, or as soon as `visit`
- * returns false. */
-static bool each_name(int dir_fd, bool (*visit)(void *ctx, const char *name), void *ctx) {
+bool kl_backup__each_name(int dir_fd, bool (*visit)(void *ctx, const char *name), void *ctx) {
     int fd = openat(dir_fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
     const struct dirent *en;
@@ -54,7 +52,7 @@ static bool classify_name(void *ctx, const char *name) {
 
 enum kl_rc kl_backup__check_empty(int dir_fd, const char *path, struct kl_err *err) {
     struct found f = {0};
-    bool read = each_name(dir_fd, classify_name, &f);
+    bool read = kl_backup__each_name(dir_fd, classify_name, &f);
     if (!read && !f.other) {
         return kl_backup__io_error("read", path, errno, err);
     }
@@ -77,9 +75,10 @@ static bool remove_subdirectory(int data, const char *name) {
 /* Removes the data subdirectory and its contents. The backup's directory must contain backup.json.partial. */
 static enum kl_rc remove_data_dir(int dir_fd, const char *path, struct kl_err *err) {
     int data = openat(dir_fd, KL_BACKUP__DATA, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
-    bool removed = data < 0 ? errno == ENOENT
-                            : remove_subdirectory(data, KL_BACKUP__LOG) &&
-                                  remove_subdirectory(data, KL_BACKUP__GROUPS) && each_name(data, remove_name, &data);
+    bool removed = data < 0
+                       ? errno == ENOENT
+                       : remove_subdirectory(data, KL_BACKUP__LOG) && remove_subdirectory(data, KL_BACKUP__GROUPS) &&
+                             kl_backup__each_name(data, remove_name, &data);
     int code = errno;
     if (data >= 0) {
         close(data);
@@ -265,10 +264,14 @@ static enum kl_rc load_backup(struct kl_backup *b, struct kl_err *err) {
     return open_data(b, err);
 }
 
-enum kl_rc kl_backup_open(
-    const struct kl_backup_rules *r, const char *path, struct kl_backup **ret, struct kl_err *err) {
+/* Opens a backup. If `shown` is not NULL, messages name that location instead of the path. */
+static enum kl_rc open_backup(
+    const struct kl_backup_rules *r, const char *path, const char *shown, struct kl_backup **ret, struct kl_err *err) {
     struct kl_backup *b = backup_new();
     enum kl_rc rc = open_dir(b, r, path, false, err);
+    if (shown != NULL) {
+        snprintf(b->path, sizeof(b->path), "%s", shown);
+    }
     if (rc == KL_OK) {
         rc = load_backup(b, err);
     }
@@ -278,6 +281,15 @@ enum kl_rc kl_backup_open(
     }
     *ret = b;
     return KL_OK;
+}
+
+enum kl_rc kl_backup_open(
+    const struct kl_backup_rules *r, const char *path, struct kl_backup **ret, struct kl_err *err) {
+    return open_backup(r, path, NULL, ret, err);
+}
+
+enum kl_rc kl_backup__open_staged(const char *stage, const char *location, struct kl_backup **ret, struct kl_err *err) {
+    return open_backup(&(struct kl_backup_rules){.base = "/"}, stage, location, ret, err);
 }
 
 /* Opens a file of a backup whose manifest is not loaded. The number 0 selects the manifest. */

@@ -63,6 +63,11 @@ enum kl_rc kl_backup__open_dir(
     const struct kl_backup_rules *r, const char *path, bool create, int *ret_fd, struct kl_err *err);
 
 /* ---- directory.c ---- */
+/* Calls `visit` for each name in a directory. Returns false if the directory cannot be opened, or as soon as `visit`
+ * returns false. */
+bool kl_backup__each_name(int dir_fd, bool (*visit)(void *ctx, const char *name), void *ctx);
+/* Opens a backup whose manifest was downloaded to `stage`, like kl_backup_open. Messages name `location`. */
+enum kl_rc kl_backup__open_staged(const char *stage, const char *location, struct kl_backup **ret, struct kl_err *err);
 /* Checks that a directory is empty except for leftovers of an interrupted backup. Returns KL_E_EXISTS if it is not. */
 enum kl_rc kl_backup__check_empty(int dir_fd, const char *path, struct kl_err *err);
 

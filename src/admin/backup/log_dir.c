@@ -7,6 +7,7 @@
 #include "storage/files/replicas.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -54,6 +55,11 @@ static enum kl_rc open_local(
     snprintf(base, sizeof(base), "/proc/self/fd/%d/" KL_BACKUP__LOG, f->backup->data_fd);
     const struct kl_object_store_config c = {.type = KL_OBJECT_STORE_FILESYSTEM, .name = "backups", .base = base};
     return kl_object_store_open(&c, &f->blob, err);
+}
+
+bool kl__log_is_absent(const char *location, const struct kl_backup *b) {
+    bool is_local = b->node == 0 && !kl__backup_is_remote(location);
+    return is_local && faccessat(b->data_fd, KL_BACKUP__LOG, F_OK, 0) != 0 && errno == ENOENT;
 }
 
 char *kl__log_temp_path(const struct kl_engine *e) {
@@ -203,6 +209,14 @@ enum kl_rc kl__log_files(
 
 bool kl__log_has_gap(const struct kl__log_dir *f) { return f->has_gap; }
 
+enum kl_rc kl__log_fail_gap(const struct kl_backup *b, const struct kl__log_file *files, size_t n, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf time = {0};
+    kl_rfc3339(&time, n > 0 ? files[n - 1].until_us : b->info.taken_us);
+    kl_fail(err, KL_E_CORRUPT, "a file of the backup's log is missing after %.*s", KL_FMT(kl_buf_view(&time)));
+    kl_err_hint(err, "Copy the backup again, or %s.", n > 0 ? "use TO TIMESTAMP with that time" : "omit TO LATEST");
+    return KL_E_CORRUPT;
+}
+
 /* ---- contents of FILE columns ---- */
 
 /* Returns the path of a file's content in the log. Encrypted content is named after its salt, because a digest would
@@ -289,10 +303,22 @@ enum kl_rc kl__log_restore_file(struct kl__log_dir *f, const struct kl_file_colu
     return copy_content(f, file, true, err);
 }
 
-enum kl_rc kl__log_verify_file(const char *backup, const struct kl_file_column_record *file, struct kl_err *err) {
-    kl_autofree char *prefix = kl_xprintf("%s/data/" KL_BACKUP__LOG "/", backup);
-    kl_autofree char *path = path_of_content(prefix, file);
-    enum kl_rc rc = verify_content(file, path, err);
+enum kl_rc kl__log_verify_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err) {
+    kl_autofree char *path = path_of_content(f->prefix, file);
+    if (f->backup != NULL) {
+        kl_autofree char *local = kl_xprintf("/proc/self/fd/%d/" KL_BACKUP__LOG "/%s", f->backup->data_fd, path);
+        return kl_ignore_missing(verify_content(file, local, err));
+    }
+
+    kl_autofree char *copy = kl__log_temp_path(f->engine);
+    enum kl_rc rc = ensure_local(f, path, err);
+    if (rc == KL_OK) {
+        rc = kl_object_store_get_file(f->blob, path, NULL, copy, &f->until, err);
+    }
+    if (rc == KL_OK) {
+        rc = verify_content(file, copy, err);
+    }
+    unlink(copy);
     return kl_ignore_missing(rc);
 }
 

@@ -28,6 +28,8 @@ struct kl__log_location {
  * on it. The caller closes *ret with kl__log_dir_close. */
 enum kl_rc kl__log_dir_open(struct kl_engine *e, const struct kl__log_location *source, struct kl_deadline until,
     struct kl__log_dir **ret, struct kl_err *err);
+/* Returns true if `b` is local and has no log directory. A reader must then not open it, because that creates it. */
+bool kl__log_is_absent(const char *location, const struct kl_backup *b);
 /* Closes the log directory and removes any downloaded copies. Accepts NULL. */
 void kl__log_dir_close(struct kl__log_dir *f);
 /* Returns the blob store through which the files of a local log are accessed by name. `f` owns it. */
@@ -49,15 +51,16 @@ enum kl_rc kl__log_files(
     struct kl__log_dir *f, uint64_t position, struct kl__log_file **ret, size_t *ret_n, struct kl_err *err);
 /* Returns true if kl__log_files has omitted files that follow a gap. */
 bool kl__log_has_gap(const struct kl__log_dir *f);
+/* Sets the error for the gap after the `n` files from kl__log_files, and returns KL_E_CORRUPT. */
+enum kl_rc kl__log_fail_gap(const struct kl_backup *b, const struct kl__log_file *files, size_t n, struct kl_err *err);
 /* Copies the content of a file in a FILE column into the log, unless the log already has it. Returns KL_OK without
  * copying if the content is no longer in its storage. */
 enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err);
 /* Copies a file's content from the log to the storage and path in `file`. Returns KL_E_NOT_FOUND if the content was
  * deleted before the log could copy it. */
 enum kl_rc kl__log_restore_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err);
-/* Verifies a file's content in the log of the local backup with this path. The content may be missing, because a file
- * can be deleted before it is copied. */
-enum kl_rc kl__log_verify_file(const char *backup, const struct kl_file_column_record *file, struct kl_err *err);
+/* Verifies a file's content in the log. It may be missing, because a file can be deleted before it is copied. */
+enum kl_rc kl__log_verify_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err);
 /* Appends a checksummed record for a log entry to `out`. `next` is the position of the following entry. */
 void kl__log_encode_record(struct kl_buf *out, uint64_t next, struct kl_slice entry);
 /* Callback that receives one log entry, which is valid only during the call. */

@@ -3,10 +3,7 @@
 #include "admin/backup/log_dir.h"
 #include "admin/backup/parts.h"
 
-#include <errno.h>
-#include <fcntl.h>
 #include <stdlib.h>
-#include <unistd.h>
 
 /* The logs of healthy groups end up to one file apart, and a file covers a minute. */
 #define USUAL_SPREAD_US (INT64_C(90) * 1000000)
@@ -18,11 +15,9 @@ struct log_ends {
 };
 
 /* Sets *end_us to the end of the log of one backup or part, which is 0 if it has no log. */
-static enum kl_rc find_end(const struct kl__restore_run *run, const char *location, const struct kl_backup *b,
-    int64_t *end_us, struct kl_err *err) {
-    /* Opening a missing local log would create it, but the backup may be read-only. */
-    bool is_local = b->node == 0 && !kl__backup_is_remote(location);
-    if (is_local && faccessat(b->data_fd, KL_BACKUP__LOG, F_OK, 0) != 0 && errno == ENOENT) {
+static enum kl_rc find_end(struct kl_engine *e, const char *location, const struct kl_backup *b,
+    struct kl_deadline until, int64_t *end_us, struct kl_err *err) {
+    if (kl__log_is_absent(location, b)) {
         *end_us = 0;
         return KL_OK;
     }
@@ -31,36 +26,33 @@ static enum kl_rc find_end(const struct kl__restore_run *run, const char *locati
     struct kl__log_dir *dir;
     kl_autofree struct kl__log_file *files = NULL;
     size_t n;
-    KL_TRY(kl__backup_location(run->engine, &paths, err));
+    KL_TRY(kl__backup_location(e, &paths, err));
     const struct kl__log_location source = {&paths.rules, location, b->node};
-    KL_TRY(kl__log_dir_open(run->engine, &source, (struct kl_deadline){.cancelled = run->stop}, &dir, err));
+    KL_TRY(kl__log_dir_open(e, &source, until, &dir, err));
     enum kl_rc rc = kl__log_files(dir, b->info.position, &files, &n, err);
     bool has_gap = kl__log_has_gap(dir);
     kl__log_dir_close(dir);
     KL_TRY(rc);
 
     if (has_gap) {
-        __attribute__((cleanup(kl_buf_deinit))) struct kl_buf time = {0};
-        kl_rfc3339(&time, n > 0 ? files[n - 1].until_us : b->info.taken_us);
-        kl_fail(err, KL_E_CORRUPT, "a file of the backup's log is missing after %.*s", KL_FMT(kl_buf_view(&time)));
-        kl_err_hint(err, "Copy the backup again, or %s.", n > 0 ? "use TO TIMESTAMP with that time" : "omit TO LATEST");
-        return KL_E_CORRUPT;
+        return kl__log_fail_gap(b, files, n, err);
     }
     *end_us = n > 0 ? files[n - 1].until_us : 0;
     return KL_OK;
 }
 
 /* Reads the ends of all logs. Fails if one has a gap. */
-static enum kl_rc find_ends(const struct kl__restore_run *run, struct log_ends *ret, struct kl_err *err) {
-    const struct kl_backup_info *info = kl_backup_info(run->backup);
+static enum kl_rc find_ends(struct kl_engine *e, const char *location, const struct kl_backup *b,
+    struct kl_deadline until, struct log_ends *ret, struct kl_err *err) {
+    const struct kl_backup_info *info = kl_backup_info(b);
     int64_t end_us = 0;
-    KL_TRY(find_end(run, run->location, run->backup, &end_us, err));
+    KL_TRY(find_end(e, location, b, until, &end_us, err));
     struct log_ends ends = {end_us, end_us, 0};
 
     for (size_t i = 0; i < info->n_parts; i++) {
         __attribute__((cleanup(kl__part_close))) struct kl__open_part part;
-        KL_TRY(kl__part_open(run->engine, run->location, &info->parts[i], &part, err));
-        KL_TRY(find_end(run, part.location, part.backup, &end_us, err));
+        KL_TRY(kl__part_open(e, location, &info->parts[i], &part, err));
+        KL_TRY(find_end(e, part.location, part.backup, until, &end_us, err));
         ends.last_us = KL_MAX(ends.last_us, end_us);
         if (end_us < ends.first_us) {
             ends.first_us = end_us;
@@ -72,10 +64,11 @@ static enum kl_rc find_ends(const struct kl__restore_run *run, struct log_ends *
     return KL_OK;
 }
 
-enum kl_rc kl__restore_log_end(const struct kl__restore_run *run, int64_t *ret_us, struct kl_err *err) {
+enum kl_rc kl__backup_log_end(struct kl_engine *e, const char *location, const struct kl_backup *b,
+    struct kl_deadline until, int64_t *ret_us, struct kl_err *err) {
     /* All groups stop at the same time, because the rows of a part depend on the definitions in the main log. */
     struct log_ends ends;
-    KL_TRY(find_ends(run, &ends, err));
+    KL_TRY(find_ends(e, location, b, until, &ends, err));
     *ret_us = ends.first_us;
     return KL_OK;
 }
@@ -97,7 +90,8 @@ void kl__restore_report_log(const struct kl__restore_run *run, bool is_latest) {
 
     struct log_ends ends;
     struct kl_err err = {0};
-    if (find_ends(run, &ends, &err) != KL_OK) {
+    const struct kl_deadline until = {.cancelled = run->stop};
+    if (find_ends(run->engine, run->location, run->backup, until, &ends, &err) != KL_OK) {
         kl__job_add_message(run->job, "warning: the backup's log %s: %s",
             has_replayed ? "can no longer be read" : "was not used, and cannot be read", err.msg);
         return;

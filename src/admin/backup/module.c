@@ -44,7 +44,7 @@ const struct kl__module kl__backups_module = {
     .name = "backups",
     .records = {{.id = KL_META_BACKUP_SCHEDULE}, {.id = KL_META_RESTORED}, {.id = KL_META_ORIGIN}},
     .jobs = {&kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind, &kl__restore_table_kind, &kl__scrub_kind,
-        &kl__adoption_kind},
+        &kl__adoption_kind, &kl__verify_backup_kind},
     .tasks = {&kl__backup_snapshot_task, &kl__backup_part_task, &kl__restore_task, &kl__restore_release_task},
     .timers =
         {

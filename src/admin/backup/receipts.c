@@ -28,16 +28,6 @@
 
 /* ---- the file ---- */
 
-static bool is_scheduled(const char *backup) {
-    size_t len = strlen(backup), n = strlen(KL__BACKUP_STAMP);
-    bool matches = len > n;
-    for (size_t i = 0; matches && i < n; i++) {
-        char c = backup[len - n + i];
-        matches = KL__BACKUP_STAMP[i] == '0' ? c >= '0' && c <= '9' : c == KL__BACKUP_STAMP[i];
-    }
-    return matches;
-}
-
 /* Verifies the contents of a file, and removes the checksum. */
 static enum kl_rc verify(struct kl_buf *contents, struct kl_err *err) {
     if (contents->len > SUM_BYTES && contents->data[0] == FORMAT) {
@@ -226,7 +216,7 @@ void kl__receipts_poll(struct kl_engine *e) {
 /* ---- restoring ---- */
 
 enum kl_rc kl__receipts_open(const struct kl_backup_rules *rules, const char *backup, int *ret_fd, struct kl_err *err) {
-    if (!is_scheduled(backup)) {
+    if (!kl__backup_is_scheduled(backup)) {
         return kl_fail(err, KL_E_NOT_FOUND, "the backup does not belong to a schedule");
     }
     kl__auto_schedule_files f = {0};
@@ -235,36 +225,37 @@ enum kl_rc kl__receipts_open(const struct kl_backup_rules *rules, const char *ba
 }
 
 /* Reads the file from the directory, storage or node that has the backup. Returns KL_E_NOT_FOUND if there is none. */
-static enum kl_rc fetch(struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl_err *err) {
-    const struct kl_deadline until = {.cancelled = run->stop};
+static enum kl_rc fetch(struct kl_engine *e, const struct kl_backup_rules *rules, const char *backup,
+    const _Atomic bool *stop, struct kl_buf *out, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = stop};
     struct kl__backup_summary summary = {0};
-    if (run->engine->cluster != NULL &&
-        kl__backup_read_summary(run->engine, rules, run->location, &summary, err) != KL_OK) {
+    if (e->cluster != NULL && kl__backup_read_summary(e, rules, backup, &summary, err) != KL_OK) {
         return KL_E_IO; /* the node with the backup has become unreachable, so the file may exist */
     }
     if (summary.node == 0) {
-        kl__auto_schedule_files f = {.engine = run->engine};
-        KL_TRY(kl__schedule_files_open(&f, rules, run->location, SUFFIX, err));
-        return kl_object_store_get(f.blob, f.path, NULL, &run->receipts, &until, err);
+        kl__auto_schedule_files f = {.engine = e};
+        KL_TRY(kl__schedule_files_open(&f, rules, backup, SUFFIX, err));
+        return kl_object_store_get(f.blob, f.path, NULL, out, &until, err);
     }
 
-    const struct kl__peer_backup peer = {run->engine, summary.node, run->location, until};
-    kl_autofree char *copy = kl__log_temp_path(run->engine);
+    const struct kl__peer_backup peer = {e, summary.node, backup, until};
+    kl_autofree char *copy = kl__log_temp_path(e);
     KL_TRY(kl__peer_get_part(&peer, KL__RECEIPTS_PART, copy, err));
-    enum kl_rc rc = kl_file_read(copy, FILE_BYTES_MAX, &run->receipts, err);
+    enum kl_rc rc = kl_file_read(copy, FILE_BYTES_MAX, out, err);
     unlink(copy);
     return rc;
 }
 
-enum kl_rc kl__receipts_load(struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl_err *err) {
-    kl_buf_init(&run->receipts, FILE_BYTES_MAX);
-    enum kl_rc rc = is_scheduled(run->location) ? fetch(run, rules, err) : KL_E_NOT_FOUND;
+enum kl_rc kl__receipts_load(struct kl_engine *e, const struct kl_backup_rules *rules, const char *backup,
+    const _Atomic bool *stop, struct kl_buf *out, struct kl_err *err) {
+    kl_buf_init(out, FILE_BYTES_MAX);
+    enum kl_rc rc = kl__backup_is_scheduled(backup) ? fetch(e, rules, backup, stop, out, err) : KL_E_NOT_FOUND;
     if (rc == KL_E_NOT_FOUND) {
         kl_err_clear(err);
         return KL_OK;
     }
     KL_TRY(rc);
-    return verify(&run->receipts, err);
+    return verify(out, err);
 }
 
 static enum kl_rc next_receipt(struct kl_engine *e, struct kl_reader *r, struct kl__erasure *ret, struct kl_err *err) {

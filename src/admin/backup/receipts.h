@@ -20,8 +20,9 @@ void kl__receipts_poll(struct kl_engine *e);
 
 /* Opens the file that belongs to a local backup. Returns KL_E_NOT_FOUND if there is none. */
 enum kl_rc kl__receipts_open(const struct kl_backup_rules *rules, const char *backup, int *ret_fd, struct kl_err *err);
-/* Reads the file that belongs to the run's backup, if any, into run->receipts. Blocks. */
-enum kl_rc kl__receipts_load(struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl_err *err);
+/* Initializes `out`, and reads the file that belongs to a backup into it, if there is one. Blocks. */
+enum kl_rc kl__receipts_load(struct kl_engine *e, const struct kl_backup_rules *rules, const char *backup,
+    const _Atomic bool *stop, struct kl_buf *out, struct kl_err *err);
 /* Visits the loaded receipts that this server does not have. */
 enum kl_rc kl__receipts_each(struct kl__restore_run *run, kl__erasure_visit *visit, void *ctx, struct kl_err *err);
 /* Stores those receipts on this server, unless an account has their name. Blocks. */

@@ -31,6 +31,16 @@ enum kl_rc kl__schedule_path(struct kl_engine *e, const struct kl_backup_rules *
     return rc;
 }
 
+bool kl__backup_is_scheduled(const char *backup) {
+    size_t len = strlen(backup), n = strlen(KL__BACKUP_STAMP);
+    bool matches = len > n;
+    for (size_t i = 0; matches && i < n; i++) {
+        char c = backup[len - n + i];
+        matches = KL__BACKUP_STAMP[i] == '0' ? c >= '0' && c <= '9' : c == KL__BACKUP_STAMP[i];
+    }
+    return matches;
+}
+
 enum kl_rc kl__schedule_files_open(struct kl__schedule_files *f, const struct kl_backup_rules *rules,
     const char *backup, const char *suffix, struct kl_err *err) {
     char dir[KL_BACKUP_PATH_MAX];

@@ -28,6 +28,8 @@ enum kl_rc kl__schedule_path(struct kl_engine *e, const struct kl_backup_rules *
     const struct kl_backup_schedule *s, int64_t at_us, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
 
 #define KL__BACKUP_STAMP "-0000-00-00T00-00-00Z" /* follows the schedule's name in the name of a backup */
+/* Returns true if the path of a backup ends with such a time. */
+bool kl__backup_is_scheduled(const char *backup);
 /* The directory or bucket that contains a schedule's backups. */
 struct kl__schedule_files {
     struct kl_engine *engine;

@@ -1,17 +1,21 @@
-/* Implements kalamdb-server --verify-backup. It checks every file against its checksum, and then decodes every record
- * as a restore would. It writes nothing and needs no running server. */
+/* Implements kalamdb-server --verify-backup, which needs no running server, and the job of VERIFY BACKUP. Both check
+ * every file against its checksum, and then decode every record as a restore would. They never write to the backup.
+ *
+ * The files of a backup in a bucket are downloaded one at a time, and its records are streamed, so the job needs disk
+ * space only for the largest file. */
 #include "admin/backup/verify.h"
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"
+#include "admin/backup/log_end.h"
 #include "admin/backup/parts.h"
+#include "admin/backup/receipts.h"
 #include "commit/commit.h"
 #include "modules/connectors/connector.h"
 #include "storage/files/origins.h"
 #include "storage/writer/module.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -19,7 +23,13 @@
 #define VALUES_BYTES ((size_t)256 << 20) /* memory limit for decoding one row, segment record or file record */
 
 struct verify {
-    struct kl_backup *backup;
+    struct kl_engine *engine; /* NULL without a running server */
+    const struct kl_backup_rules *rules;
+    const _Atomic bool *stop; /* may be NULL */
+    struct kl_backup *backup; /* the backup or part that is being read */
+    const char *location;     /* the location of `backup` */
+    struct kl__backup_keys keys;
+    struct kl__log_dir *log; /* the log of `backup` while it is being read */
     const struct kl_backup_report *to;
     struct kl_arena arena;
     struct kl_table *table; /* the table whose rows are being read */
@@ -53,16 +63,38 @@ static void report(const struct verify *v, const char *fmt, ...) {
     v->to->print_line(v->to->ctx, text);
 }
 
+static enum kl_rc check_stop(const struct verify *v, struct kl_err *err) {
+    return v->stop != NULL && *v->stop ? kl_fail(err, KL_E_CANCELLED, "the verification was stopped") : KL_OK;
+}
+
 /* ---- checksums ---- */
 
+/* Verifies a file, and downloads it first if it is not local. */
+static enum kl_rc verify_file(const struct verify *v, uint32_t number, struct kl_err *err) {
+    if (v->engine != NULL && number > 0) { /* kl_backup_verify reports an invalid number */
+        KL_TRY(kl__backup_fetch(v->engine, v->location, v->backup, number, v->stop, err));
+    }
+    return kl_backup_verify(v->backup, number, v->stop, err);
+}
+
+/* Verifies the checksums of all files. Those of a remote backup are deleted again, and their records are streamed. */
 static enum kl_rc verify_files(const struct verify *v, struct kl_err *err) {
     uint64_t all = kl_backup_bytes(v->backup), done = 0;
     if (kl_backup_n_files(v->backup) == 0) {
         return kl_fail(err, KL_E_CORRUPT, "the backup in %s is empty", v->backup->path);
     }
+    const bool is_streamed = kl__backup_is_remote(v->location);
+    if (is_streamed) {
+        kl__backup_stream(v->engine, v->location, v->backup, v->stop);
+    }
     for (uint32_t i = 1; i <= kl_backup_n_files(v->backup); i++) {
         v->to->progress(v->to->ctx, (double)done / (double)(all + 1));
-        KL_TRY(kl_backup_verify(v->backup, i, NULL, err));
+        KL_TRY(verify_file(v, i, err));
+        if (is_streamed) {
+            char download[KL_BACKUP_FILE_PATH_BYTES];
+            kl_backup_file_path(v->backup, i, download);
+            unlink(download);
+        }
         done += v->backup->files[i - 1].bytes;
     }
     return KL_OK;
@@ -135,6 +167,7 @@ static enum kl_rc enter_partition(struct verify *v, struct kl_slice user, struct
 
 /* Checks and counts one entry of a row file according to its kind. */
 static enum kl_rc verify_entry(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
+    KL_TRY(check_stop(v, err));
     bool has_seq = x->kind == KL__BACKUP_ROW || x->kind == KL__BACKUP_DEAD || x->kind == KL__BACKUP_SEGMENT;
     if (has_seq && (x->seq <= 0 || x->seq > KL_SEQ_MAX)) {
         return fail_rows(v, "row", x->seq, err);
@@ -308,6 +341,7 @@ static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err 
     struct kl_entry e;
     struct kl_op op;
     enum kl_rc rc;
+    KL_TRY(check_stop(v, err));
     KL_TRY(kl_entry_open(entry, &e, err));
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
@@ -315,7 +349,7 @@ static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err 
             if (op.cf == KL_CF_IDX && op.kind == KL_OP_PUT && kl_file_column_is_record(op.key) &&
                 kl_file_column_decode(op.value, kl_file_column_key_last(op.key), &file, NULL) == KL_OK &&
                 !file.is_new) {
-                KL_TRY(kl__log_verify_file(v->backup->path, &file, err));
+                KL_TRY(kl__log_verify_file(v->log, &file, err));
             }
         }
         if (rc != KL_E_END) {
@@ -327,14 +361,14 @@ static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err 
 }
 
 /* Decodes every commit in the backup's log, and reports their number and the time at which the log ends. */
-static enum kl_rc verify_log_files(struct verify *v, struct kl__log_dir *dir, struct kl_err *err) {
+static enum kl_rc verify_log_files(struct verify *v, struct kl_err *err) {
     struct kl__log_file *files;
     struct kl_buf timestamp = {0};
     size_t n;
-    KL_TRY(kl__log_files(dir, kl_backup_info(v->backup)->position, &files, &n, err));
-    enum kl_rc rc = KL_OK;
+    KL_TRY(kl__log_files(v->log, kl_backup_info(v->backup)->position, &files, &n, err));
+    enum kl_rc rc = kl__log_has_gap(v->log) ? kl__log_fail_gap(v->backup, files, n, err) : KL_OK;
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        rc = kl__log_each(dir, v->backup, &files[i], verify_commit, v, err);
+        rc = kl__log_each(v->log, v->backup, &files[i], verify_commit, v, err);
     }
     if (rc == KL_OK && n > 0) {
         kl_rfc3339(&timestamp, files[n - 1].until_us);
@@ -347,15 +381,13 @@ static enum kl_rc verify_log_files(struct verify *v, struct kl__log_dir *dir, st
 }
 
 static enum kl_rc verify_log(struct verify *v, struct kl_err *err) {
-    static const struct kl_backup_rules unrestricted = {.base = "/"};
-    struct kl__log_dir *dir;
-    if (faccessat(v->backup->data_fd, KL_BACKUP__LOG, F_OK, AT_SYMLINK_NOFOLLOW) != 0) {
+    if (kl__log_is_absent(v->location, v->backup)) {
         return KL_OK;
     }
-    const struct kl__log_location source = {.rules = &unrestricted, .location = v->backup->path};
-    KL_TRY(kl__log_dir_open(NULL, &source, (struct kl_deadline){0}, &dir, err));
-    enum kl_rc rc = verify_log_files(v, dir, err);
-    kl__log_dir_close(dir);
+    const struct kl__log_location source = {v->rules, v->location, v->backup->node};
+    KL_TRY(kl__log_dir_open(v->engine, &source, (struct kl_deadline){.cancelled = v->stop}, &v->log, err));
+    enum kl_rc rc = verify_log_files(v, err);
+    kl__log_dir_close(v->log);
     return rc;
 }
 
@@ -377,57 +409,60 @@ static void describe_backup(const struct verify *v) {
     kl_buf_deinit(&timestamp);
 }
 
+/* Verifies the checksums of v->backup, and its records and its log if they can be decrypted. */
+static enum kl_rc verify_contents(struct verify *v, bool is_readable, struct kl_err *err) {
+    KL_TRY(verify_files(v, err));
+    if (!is_readable) {
+        return KL_OK;
+    }
+    KL_TRY(kl__backup_definitions(v->backup, verify_definition, v, err));
+    return verify_log(v, err);
+}
+
+/* Unlocks and verifies the part in v->backup. */
+static enum kl_rc verify_open_part(struct verify *v, const struct kl_backup *whole, struct kl_err *err) {
+    bool is_readable = !whole->is_encrypted || whole->keys != NULL;
+    if (is_readable) {
+        KL_TRY(verify_file(v, kl_backup_n_files(v->backup), err));
+        KL_TRY(kl__part_unlock(v->backup, whole, err));
+    }
+    v->commits = 0;
+    return verify_contents(v, is_readable, err);
+}
+
 /* Verifies the part of another group, and adds its size to the totals. */
 static enum kl_rc verify_part(struct verify *v, const struct kl_backup_part *part, uint32_t *n_files,
     unsigned long long *bytes, struct kl_err *err) {
     __attribute__((cleanup(kl__part_close))) struct kl__open_part opened;
     struct kl_backup *whole = v->backup;
-    KL_TRY(kl__part_open(NULL, whole->path, part, &opened, err));
+    const char *location = v->location;
+    KL_TRY(kl__part_open(v->engine, location, part, &opened, err));
     *n_files += kl_backup_n_files(opened.backup);
     *bytes += kl_backup_bytes(opened.backup);
     report(v, "Part of group %u", part->group);
 
-    bool is_readable = !whole->is_encrypted || whole->keys != NULL;
-    if (is_readable) {
-        KL_TRY(kl_backup_verify(opened.backup, kl_backup_n_files(opened.backup), NULL, err));
-        KL_TRY(kl__part_unlock(opened.backup, whole, err));
-    }
-
     v->backup = opened.backup;
-    v->commits = 0;
-    enum kl_rc rc = verify_files(v, err);
-    if (rc == KL_OK && is_readable) {
-        rc = kl__backup_definitions(v->backup, verify_definition, v, err);
-        if (rc == KL_OK) {
-            rc = verify_log(v, err);
-        }
-    }
+    v->location = opened.location;
+    enum kl_rc rc = verify_open_part(v, whole, err);
     v->backup = whole;
+    v->location = location;
     return rc;
 }
 
-/* Verifies the checksums, records and log of the backup, and reports the totals. */
-static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *keyring, struct kl_err *err) {
+/* Verifies the checksums, records and log of the backup, and reports the totals. `has_keys` is true if v->keys can
+ * decrypt it. */
+static enum kl_rc verify_all(struct verify *v, bool has_keys, struct kl_err *err) {
     uint32_t n_files = kl_backup_n_files(v->backup);
     unsigned long long bytes = kl_backup_bytes(v->backup);
-    kl__scoped_keys keys = {0};
-    if (keyring != NULL && !v->backup->is_encrypted) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "cannot use --keyring because the backup is not encrypted");
-    }
-    if (keyring != NULL) {
-        KL_TRY(kl__backup_keys_read(&keys, NULL, keyring->master, keyring->path, NULL, err));
-        KL_TRY(kl_backup_verify(v->backup, n_files, NULL, err));
-        KL_TRY(kl_backup_unlock(v->backup, &keys, err));
+    if (has_keys) {
+        KL_TRY(verify_file(v, n_files, err));
+        KL_TRY(kl_backup_unlock(v->backup, &v->keys, err));
     }
 
     KL_TRY(kl__backup_require_whole(v->backup, err));
     describe_backup(v);
-    KL_TRY(verify_files(v, err));
-    bool is_readable = keyring != NULL || !v->backup->is_encrypted;
-    if (is_readable) {
-        KL_TRY(kl__backup_definitions(v->backup, verify_definition, v, err));
-        KL_TRY(verify_log(v, err));
-    }
+    bool is_readable = has_keys || !v->backup->is_encrypted;
+    KL_TRY(verify_contents(v, is_readable, err));
     for (size_t i = 0; i < v->backup->info.n_parts; i++) {
         KL_TRY(verify_part(v, &v->backup->info.parts[i], &n_files, &bytes, err));
     }
@@ -439,8 +474,8 @@ static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *
     }
 
     v->to->progress(v->to->ctx, 1);
-    if (keys.destroyed.count > 0) {
-        report(v, "%zu erased user(s) cannot be decrypted", keys.destroyed.count);
+    if (v->keys.destroyed.count > 0) {
+        report(v, "%zu erased user(s) cannot be decrypted", v->keys.destroyed.count);
     }
     if (v->counts.count > 0 || v->tokens > 0) {
         describe_user_records(v);
@@ -452,26 +487,103 @@ static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *
     return KL_OK;
 }
 
+static void verify_deinit(struct verify *v) {
+    kl_map_deinit(&v->counts);
+    kl_buf_deinit(&v->last_key);
+    kl_arena_deinit(&v->arena);
+    kl_backup_close(v->backup);
+    kl__backup_keys_deinit(&v->keys);
+}
+
+/* ---- kalamdb-server --verify-backup ---- */
+
+static enum kl_rc verify_offline(struct verify *v, const struct kl_offline_keyring *keyring, struct kl_err *err) {
+    KL_TRY(kl_backup_open(v->rules, v->location, &v->backup, err));
+    if (keyring != NULL && !v->backup->is_encrypted) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "cannot use --keyring because the backup is not encrypted");
+    }
+    if (keyring != NULL) {
+        KL_TRY(kl__backup_keys_read(&v->keys, NULL, keyring->master, keyring->path, NULL, err));
+    }
+    return verify_all(v, keyring != NULL, err);
+}
+
 enum kl_rc kl__verify_backup(const struct kl__engine_registry *registry, const char *path,
     const struct kl_offline_keyring *keyring, const struct kl_backup_report *to, struct kl_err *err) {
     static const struct kl_backup_rules unrestricted = {.base = "/"};
-    struct verify v = {.to = to, .registry = registry};
     /* Resolve symbolic links, which are allowed here because the user already has shell access. */
-    char *real = realpath(path, NULL);
+    kl_autofree char *real = realpath(path, NULL);
+    if (real == NULL && strstr(path, "://") != NULL) {
+        kl_fail(err, KL_E_NOT_FOUND, "%s is not a local directory", path);
+        kl_err_hint(err, "To verify a backup in a bucket, run CREATE STORAGE and VERIFY BACKUP on any server.");
+        return KL_E_NOT_FOUND;
+    }
     if (real == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "there is no readable backup in %s: %s", path, strerror(errno));
     }
-    enum kl_rc rc = kl_backup_open(&unrestricted, real, &v.backup, err);
-    free(real);
-    KL_TRY(rc);
+
+    struct verify v = {.rules = &unrestricted, .location = real, .to = to, .registry = registry};
     kl_arena_init(&v.arena, VALUES_BYTES);
-    rc = verify_all(&v, keyring, err);
+    enum kl_rc rc = verify_offline(&v, keyring, err);
     if (rc != KL_OK) {
         drop_controls(err->msg);
     }
-    kl_map_deinit(&v.counts);
-    kl_buf_deinit(&v.last_key);
-    kl_arena_deinit(&v.arena);
-    kl_backup_close(v.backup);
+    verify_deinit(&v);
     return rc;
 }
+
+/* ---- VERIFY BACKUP ---- */
+
+/* Makes each line the job's message, so that the summary in the last one remains. */
+static void set_job_message(void *ctx, const char *line) { kl__job_set_message(ctx, "%s", line); }
+
+static void set_job_progress(void *ctx, double done) { kl__job_progress(ctx, done); }
+
+/* Verifies everything that a restore with the same KEYRING clause would read on this server. */
+static enum kl_rc verify_online(struct verify *v, struct kl__job *job, const char *stage, struct kl_err *err) {
+    struct kl__key_source source = {.engine = v->engine, .rules = v->rules, .stop = v->stop};
+    kl__backup_split_subject(job, &source.keyring);
+    KL_TRY(kl__backup_open(v->engine, v->rules, v->location, stage, &v->backup, err));
+    KL_TRY(kl__restore_check_encryption(v->engine, v->backup, source.keyring.len > 0, err));
+    if (v->backup->is_encrypted) {
+        KL_TRY(kl__backup_keys_open(&v->keys, &source, v->backup->key.id.page, err));
+    }
+    kl_auto_buf receipts = {0};
+    KL_TRY(kl__receipts_load(v->engine, v->rules, v->location, v->stop, &receipts, err));
+
+    /* The log may grow meanwhile, so its end is read first. */
+    int64_t log_end_us;
+    const struct kl_deadline until = {.cancelled = v->stop};
+    KL_TRY(kl__backup_log_end(v->engine, v->location, v->backup, until, &log_end_us, err));
+    KL_TRY(verify_all(v, v->backup->is_encrypted, err));
+
+    kl_auto_buf time = {0};
+    kl_rfc3339(&time, log_end_us != 0 ? log_end_us : v->backup->info.taken_us);
+    kl__job_add_message(job, "TO LATEST reaches %.*s", KL_FMT(kl_buf_view(&time)));
+    return KL_OK;
+}
+
+/* Runs the job of VERIFY BACKUP, and removes its downloads. */
+static enum kl_rc run_verify(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    kl_autofree struct kl__backup_location *allowed = kl_xcalloc(1, sizeof(*allowed));
+    KL_TRY(kl__backup_location(e, allowed, err));
+    const struct kl_backup_report to = {set_job_message, set_job_progress, job};
+    struct verify v = {.engine = e,
+        .rules = &allowed->rules,
+        .stop = kl__job_stop(job),
+        .location = kl__backup_subject(job).path,
+        .to = &to,
+        .registry = &e->registry};
+    char stage[KL_BACKUP_PATH_MAX];
+    kl__backup_stage(e, kl__job_id(job), stage);
+    kl_arena_init(&v.arena, VALUES_BYTES);
+
+    kl__backup_await(e, v.location, v.stop);
+    enum kl_rc rc = verify_online(&v, job, stage, err);
+    verify_deinit(&v);
+    kl_dir_remove(stage);
+    return rc;
+}
+
+const struct kl__job_kind kl__verify_backup_kind = {
+    .name = "verify_backup", .prefix = "VB", .max_concurrent = 1, .run = run_verify};

@@ -340,6 +340,7 @@ static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena
     case KL_PLAN_ALTER_ENCRYPTION:
         return p->name.len > 0 ? print_target(arena, "keys:", p->name) : print_target(arena, "path:", p->text);
     case KL_PLAN_RESTORE:
+    case KL_PLAN_VERIFY_BACKUP:
         return print_target(arena, "path:", p->text);
     case KL_PLAN_RESTORE_TABLE:
         if (p->restore_table->name.len == 0 && p->restore_table->user.len == 0) {

@@ -95,6 +95,8 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
     case KL_PLAN_BACKUP:
     case KL_PLAN_RESTORE:
     case KL_PLAN_RESTORE_TABLE:
+    case KL_PLAN_SHOW_BACKUPS:
+    case KL_PLAN_VERIFY_BACKUP:
     case KL_PLAN_CREATE_BACKUP_SCHEDULE:
     case KL_PLAN_ALTER_BACKUP_SCHEDULE:
     case KL_PLAN_DROP_BACKUP_SCHEDULE:

@@ -222,6 +222,10 @@ enum kl_rc kl_sql__parse_alter_schedule(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_schedule(struct kl_parser *p);
 /* Parses ALTER ORIGINAL. */
 enum kl_rc kl_sql__parse_alter_original(struct kl_parser *p);
+/* Parses SHOW BACKUPS. */
+enum kl_rc kl_sql__parse_show_backups(struct kl_parser *p);
+/* Parses VERIFY BACKUP. */
+enum kl_rc kl_sql__parse_verify_backup(struct kl_parser *p);
 /* Parses DROP RESTORED COPY. */
 enum kl_rc kl_sql__parse_drop_restored_copy(struct kl_parser *p);
 /* Parses ALTER ENCRYPTION. */

@@ -1,13 +1,14 @@
 /* Parses BACKUP DATABASE [ns] TO location, BACKUP USER 'pattern' TO location, and the statements that restore rows:
  *
- *   RESTORE DATABASE [ns] FROM location [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
- *   RESTORE TABLE t [FOR USER 'x'] FROM location [TO {LATEST | TIMESTAMP '...'}] [KEYRING location] [INTO t2]
- *   RESTORE USER 'x' FROM location [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
- *   RESTORE SHARDS FROM location [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
+ *   RESTORE DATABASE [ns] FROM source [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
+ *   RESTORE TABLE t [FOR USER 'x'] FROM source [TO {LATEST | TIMESTAMP '...'}] [KEYRING location] [INTO t2]
+ *   RESTORE USER 'x' FROM source [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
+ *   RESTORE SHARDS FROM source [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
  *
- * It also parses ALTER ENCRYPTION SET KEYRING TO location [REPLACE].
+ * It also parses SHOW BACKUPS IN location, VERIFY BACKUP FROM source [KEYRING location], and
+ * ALTER ENCRYPTION SET KEYRING TO location [REPLACE].
  *
- * A location is either 'path' or STORAGE 'id' 'path'. */
+ * A location is either 'path' or STORAGE 'id' 'path'. A source is [SCHEDULE name IN] location. */
 #include "sql/command/parse.h"
 #include "sql/plan/restore.h"
 
@@ -63,9 +64,30 @@ static enum kl_rc take_restore_time(struct kl_parser *p) {
     return KL_OK;
 }
 
-static enum kl_rc take_restore_options(struct kl_parser *p) {
-    KL_TRY(take_restore_time(p));
+static enum kl_rc take_source(struct kl_parser *p) {
+    if (kl_sql__take(p, "schedule")) {
+        KL_TRY(kl_sql__take_name(p, &p->plan->source_schedule));
+        KL_TRY(kl_name_check("backup schedule", p->plan->source_schedule, p->err));
+        KL_TRY(kl_sql__need(p, "in"));
+    }
+    return kl_sql__take_backup_location(p);
+}
+
+static enum kl_rc take_keyring(struct kl_parser *p) {
     return kl_sql__take(p, "keyring") ? take_location(p, &p->plan->keyring) : KL_OK;
+}
+
+/* Consumes what follows FROM in every kind of RESTORE. */
+static enum kl_rc take_restore_source(struct kl_parser *p) {
+    KL_TRY(take_source(p));
+    int at = kl_sql__here(p);
+    KL_TRY(take_restore_time(p));
+    if (p->plan->source_schedule.len > 0 && p->plan->restore_time_us != KL_RESTORE_LATEST) {
+        kl_fail_at(p->err, KL_E_INVALID_SQL, at, "FROM SCHEDULE requires TO LATEST");
+        kl_err_hint(p->err, "To restore an earlier time, choose a backup with SHOW BACKUPS, and use its path.");
+        return KL_E_INVALID_SQL;
+    }
+    return take_keyring(p);
 }
 
 /* Parses what follows BACKUP DATABASE or RESTORE DATABASE. `before_path` is the keyword that precedes the location. */
@@ -74,10 +96,7 @@ static enum kl_rc parse_database(struct kl_parser *p, const char *before_path) {
         KL_TRY(kl_sql__take_database(p, p->plan->kind == KL_PLAN_BACKUP));
         KL_TRY(kl_sql__need(p, before_path));
     }
-    KL_TRY(kl_sql__take_backup_location(p));
-    if (p->plan->kind == KL_PLAN_RESTORE) {
-        KL_TRY(take_restore_options(p));
-    }
+    KL_TRY(p->plan->kind == KL_PLAN_RESTORE ? take_restore_source(p) : kl_sql__take_backup_location(p));
     return kl_sql__need_end(p);
 }
 
@@ -113,6 +132,23 @@ enum kl_rc kl_sql__parse_restore(struct kl_parser *p) {
     kl_sql__start_plan(p, KL_PLAN_RESTORE);
     KL_TRY(kl_sql__need(p, "database"));
     return parse_database(p, "from");
+}
+
+enum kl_rc kl_sql__parse_show_backups(struct kl_parser *p) {
+    KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_BACKUP, p->err));
+    kl_sql__start_plan(p, KL_PLAN_SHOW_BACKUPS);
+    KL_TRY(kl_sql__need(p, "in"));
+    KL_TRY(kl_sql__take_backup_location(p));
+    return kl_sql__need_end(p);
+}
+
+enum kl_rc kl_sql__parse_verify_backup(struct kl_parser *p) {
+    KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_BACKUP, p->err));
+    kl_sql__start_plan(p, KL_PLAN_VERIFY_BACKUP);
+    KL_TRY(kl_sql__need(p, "from"));
+    KL_TRY(take_source(p));
+    KL_TRY(take_keyring(p));
+    return kl_sql__need_end(p);
 }
 
 enum kl_rc kl_sql__parse_alter_encryption(struct kl_parser *p) {
@@ -164,8 +200,7 @@ static enum kl_rc start_restore_rows(struct kl_parser *p) {
 enum kl_rc kl_sql__parse_restore_rows(struct kl_parser *p, struct kl_slice user) {
     KL_TRY(start_restore_rows(p));
     p->plan->restore_table->user = user;
-    KL_TRY(kl_sql__take_backup_location(p));
-    KL_TRY(take_restore_options(p));
+    KL_TRY(take_restore_source(p));
     return kl_sql__need_end(p);
 }
 
@@ -215,8 +250,7 @@ enum kl_rc kl_sql__parse_restore_table(struct kl_parser *p) {
         KL_TRY(kl_user_id_check(r->user, p->err));
     }
     KL_TRY(kl_sql__need(p, "from"));
-    KL_TRY(kl_sql__take_backup_location(p));
-    KL_TRY(take_restore_options(p));
+    KL_TRY(take_restore_source(p));
     if (kl_sql__take(p, "into")) {
         KL_TRY(kl_sql__take_new_table(p, &into));
     }

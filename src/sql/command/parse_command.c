@@ -124,7 +124,7 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"reindex", kl_sql__parse_reindex}, {"drop extension", kl_sql__parse_drop_extension},
         {"allow statement", kl_sql__parse_allow}, {"drop allowed statement", kl_sql__parse_drop_allowed},
         {"allow", kl_sql__parse_allow_operations}, {"disallow", kl_sql__parse_disallow},
-        {"drop restored copy", kl_sql__parse_drop_restored_copy}};
+        {"drop restored copy", kl_sql__parse_drop_restored_copy}, {"verify backup", kl_sql__parse_verify_backup}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].parse(p);
@@ -269,6 +269,8 @@ static void hint_syntax(const struct kl_parser *p) {
             "one table: RESTORE TABLE"},
         {KL_PLAN_RESTORE_TABLE, "RESTORE TABLE chat.messages [FOR USER 'alice'] FROM 'path' [TO TIMESTAMP '2026-01-31 "
                                 "12:00'] [INTO chat.found]"},
+        {KL_PLAN_SHOW_BACKUPS, "SHOW BACKUPS IN [STORAGE 'offsite'] 'path'"},
+        {KL_PLAN_VERIFY_BACKUP, "VERIFY BACKUP FROM [SCHEDULE nightly IN] [STORAGE 'offsite'] 'path' [KEYRING 'path']"},
         {KL_PLAN_CREATE_BACKUP_SCHEDULE,
             "CREATE BACKUP SCHEDULE nightly TO '/srv/backups' EVERY '1 day' [AT '03:00'] [KEEP 7] [WITH LOG]"},
         {KL_PLAN_UNDO, "UNDO change_id, or UNDO ALL BY TOKEN 'assistant' [SINCE '10 minutes ago']; for another user "
@@ -321,12 +323,12 @@ static enum kl_rc reject_hidden_calls(const struct kl_parser *p) {
     return KL_OK;
 }
 
-/* Rejects the statements with which a created database could write outside its own directory. A migration that runs in
+/* Rejects the statements with which a created database could reach outside its own directory. A migration that runs in
  * both databases would otherwise make them share a storage, a backup, a keyring or a receiver. */
 static enum kl_rc reject_external_effects(const struct kl_parser *p) {
     static const enum kl_plan_kind external[] = {KL_PLAN_CREATE_STORAGE, KL_PLAN_ALTER_STORAGE, KL_PLAN_BACKUP,
         KL_PLAN_RESTORE, KL_PLAN_RESTORE_TABLE, KL_PLAN_CREATE_BACKUP_SCHEDULE, KL_PLAN_CREATE_CONNECTOR,
-        KL_PLAN_ALTER_ENCRYPTION};
+        KL_PLAN_ALTER_ENCRYPTION, KL_PLAN_SHOW_BACKUPS, KL_PLAN_VERIFY_BACKUP};
     for (size_t i = 0; i < KL_LEN(external); i++) {
         if (p->plan->kind == external[i]) {
             return kl_database_require_main(kl_plan_kind_name(external[i]), p->err);

@@ -232,7 +232,7 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
         {"indexes", NULL, show_indexes}, {"index", NULL, show_indexes}, {"stats", NULL, show_stats},
         {"columns", NULL, show_columns}, {"policies", NULL, show_policies}, {"backup schedules", NULL, show_schedules},
         {"topics", NULL, show_topics}, {"export", NULL, show_export}, {"exports", NULL, show_export},
-        {"create", NULL, show_create}, {"all", NULL, show_all},
+        {"create", NULL, show_create}, {"backups", NULL, kl_sql__parse_show_backups}, {"all", NULL, show_all},
         {"manifest", "SELECT * FROM system.manifest ORDER BY cache_key", NULL}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].words)) {
@@ -248,8 +248,8 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
     }
     rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p),
         "SHOW is available for NAMESPACES, TABLES [IN namespace], INDEXES [FROM table], COLUMNS "
-        "FROM table, POLICIES [ON table], CREATE TABLE, STORAGES, TOPICS, BACKUP SCHEDULES, STATS FOR "
-        "TABLE, CHANGE and ALL");
+        "FROM table, POLICIES [ON table], CREATE TABLE, STORAGES, TOPICS, BACKUP SCHEDULES, BACKUPS IN path, "
+        "STATS FOR TABLE, CHANGE and ALL");
     const struct kl_table *relation = kl_cat_table(p->ctx->cat, KL_S("system"), p->tok.text);
     if (relation != NULL) {
         kl_err_hint(p->err, "Use SELECT * FROM %s instead.", relation->qualified.ptr);

@@ -465,6 +465,8 @@ struct kl_plan {
     struct kl_slice text;    /* string whose meaning depends on the plan kind, such as options in JSON */
     int64_t restore_time_us; /* target of RESTORE ... TO TIMESTAMP, or 0 for the time of the backup */
     struct kl_slice keyring; /* location in RESTORE ... KEYRING; ptr is NULL without that clause */
+    /* name in FROM SCHEDULE, or empty. If it is set, `text` is the location of the schedule instead of a backup. */
+    struct kl_slice source_schedule;
     struct kl_access_path access;
     const struct kl_policy_filter
         *policy_filter;                    /* policy filter for `table`, or NULL if the user may access every row */

@@ -94,7 +94,7 @@ struct kl__dml;
 struct kl__module {
     const char *name;
     struct kl__record_kind records[12];
-    const struct kl__job_kind *jobs[6];
+    const struct kl__job_kind *jobs[7];
     const struct kl__task_kind *tasks[6];
     struct kl__timer_spec timers[8]; /* a timer that depends on the configuration is added by `start` instead */
     const struct kl__due_task *due[KL__DUE_KINDS]; /* indexed by enum kl__due_kind */

@@ -8,6 +8,7 @@ import { awaitJob, checkData, jobOf } from '../lib/cold.js';
 import { copyByDump } from '../lib/copies.js';
 import { filesWith, masterKey } from '../lib/encryption.js';
 import type { Client } from '../lib/http.js';
+import { lostMachineStatements } from '../lib/lost_machine.js';
 import { startS3 } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
@@ -190,13 +191,6 @@ test('a second restore revokes the logins that the log drops, and reports what i
   assert.deepEqual(await target.rows(active), await source.rows(active));
 });
 
-/** Returns the statements of the procedure, with the path of this backup. */
-function procedure(backup: string): string[] {
-  const page = readFileSync(new URL('../../../docs/operating/backups.md', import.meta.url), 'utf8');
-  const block = /### A lost machine.*?```\n(.*?);\n```/s.exec(page)![1];
-  return block.replace(/'\/var\/backups.*?'/, `'${backup}'`).split(';\n');
-}
-
 /** Answers the available questions that `accepts` selects, and returns the number of messages that it received. */
 async function work(root: Client, accepts = (_id: number) => true): Promise<number> {
   const messages = await root.objects("CONSUME FROM app.asked GROUP 'worker' LIMIT 20");
@@ -273,10 +267,11 @@ for (const encrypted of [false, true]) {
 
     const server = await start(t, config);
     root = server.root();
-    const [restore, resume] = procedure(backup);
+    const statements = lostMachineStatements(false);
+    const restore = statements.restore.replace("STORAGE 'offsite' 'kalamdb'", `'${dir}/backups'`);
     assert.doesNotMatch(await run(root, encrypted ? `${restore} KEYRING '${dir}/keys'` : restore), /warning/);
     if (encrypted) await root.ok(`ALTER ENCRYPTION SET KEYRING TO '${dir}/new-keys'`);
-    await root.all(`${resume}; ALTER CONNECTOR app.hook RESUME`);
+    await root.all(`${statements.adoption[0]}; ALTER CONNECTOR app.hook RESUME`);
     await ask(await server.login('ann'), nextId);
 
     const questions = await root.rows('EXECUTE AS ALL USERS (SELECT id, body FROM app.questions ORDER BY id)');

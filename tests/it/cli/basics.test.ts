@@ -598,7 +598,7 @@ describe('jobs', { concurrency: false }, () => {
     assert.match(r.stdout, /[█░]{20} +\d+ % {2}Moving rows of jobs\.a/);
     assert.match(r.stdout, /\x1b\[\d+F\x1b\[JFlushed jobs:a successfully \(600000 rows, 1 files\), [\d.]+ s\r\n$/);
   });
-  test('kalam waits for BACKUP and RESTORE, and fails if the job fails', () => {
+  test('kalam waits for BACKUP, RESTORE and VERIFY BACKUP, and fails if the job fails', () => {
     const directory = join(server.dir, 'backup');
     const backup = kalam(['-c', `BACKUP DATABASE jobs TO '${directory}'`]);
     assert.equal(backup.status, 0, backup.err);
@@ -610,6 +610,9 @@ describe('jobs', { concurrency: false }, () => {
     const failed = kalam(['-c', `RESTORE DATABASE jobs FROM '${directory}'`, '-c', 'SELECT 1']);
     assert.equal(failed.status, 1);
     assert.match(failed.out + failed.err, /RS-\w+: failed, the backup in .* is corrupt: file data\/000001/);
+    const verified = kalam(['-c', `VERIFY BACKUP FROM '${directory}'`]);
+    assert.equal(verified.status, 1);
+    assert.match(verified.out + verified.err, /VB-\w+: failed, the backup in .* is corrupt: file data\/000001/);
     const unknownUser = kalam(['-c', `RESTORE USER 'missing' FROM '${directory}'`]);
     assert.equal(unknownUser.status, 1);
     assert.match(unknownUser.out + unknownUser.err, /failed, .*(corrupt|has no rows of user "missing")/);

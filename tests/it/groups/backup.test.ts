@@ -147,6 +147,10 @@ test('a missing or foreign part is detected before anything changes', async () =
   await zero.root().fail(`RESTORE DATABASE FROM '${part}'`, undefined, /only the part of group 2/);
   rmSync(part, { recursive: true });
   assert.match(verifyBackup(`${backups}/broken`).stderr, /part of group 2 is missing/);
+  assert.match(await run(zero, `VERIFY BACKUP FROM '${backups}/three'`), /is complete/);
+  assert.match(await run(zero, `VERIFY BACKUP FROM '${backups}/broken'`, 'failed'), /part of group 2 is missing/);
+  const [listed] = await zero.root().objects(`SHOW BACKUPS IN '${backups}/broken'`);
+  assert.equal(listed.status, 'corrupt');
 
   cpSync(`${backups}/tenant/data/groups/2`, part, { recursive: true });
   const state = await currentState();
@@ -254,7 +258,9 @@ test('a scheduled backup in a bucket restores', { tier: 'long' }, async (t) => {
   const second = await nextBackup(first);
   await zero.root().ok('DROP BACKUP SCHEDULE far');
   await asEach('DELETE FROM a.notes WHERE TRUE RETURNING id');
-  await run(zero, `RESTORE DATABASE a FROM '${second}'`);
+  const [listed] = await zero.root().objects(`SHOW BACKUPS IN '${second}'`);
+  assert.match(await run(zero, `VERIFY BACKUP FROM '${second}'`), new RegExp(` ${listed.bytes} bytes: .* is complete`));
+  await run(zero, "RESTORE DATABASE a FROM SCHEDULE far IN STORAGE 'far' 'all' TO LATEST");
   assert.deepEqual(await currentState(), state);
 });
 

@@ -32,6 +32,7 @@ const titles: Record<string, string> = {
   restore_table: 'Restore',
   adoption: "Adopt the original's locations",
   backup_cleanup: 'Delete old backups of',
+  verify_backup: 'Verify a backup',
   encryption: 'Encrypt',
   scrub: 'Scrub',
 };

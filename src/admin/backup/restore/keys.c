@@ -50,35 +50,13 @@ enum kl_rc kl__restore_key_record(
     return kl__restore_list_add(run, &run->key_lists, user, ids, err);
 }
 
-/* Reads the keyring that the statement names, which must have the backup's database key. */
-static enum kl_rc read_keyring(struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl_err *err) {
-    kl_autofree char *named = kl_xprintf("%.*s", KL_FMT(run->keyring));
-    char absolute[KL_BACKUP_PATH_MAX];
-    const char *location = named;
-    if (!kl__backup_is_remote(named)) {
-        int fd;
-        KL_TRY(kl_backup__absolute(rules, named, absolute, err));
-        KL_TRY(kl_backup__open_dir(rules, absolute, false, &fd, err));
-        close(fd);
-        location = absolute;
-    }
-    KL_TRY(
-        kl__backup_keys_read(&run->keys, run->engine, kl_user_keys_master(run->keys.store), location, run->stop, err));
-
-    uint64_t page = run->backup->key.id.page;
-    return kl_map_get(&run->keys.keyring, kl_slice(&page, sizeof(page))) != NULL ? KL_OK
-                                                                                 : kl__backup_fail_page(page, err);
-}
-
 enum kl_rc kl__restore_unlock(struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl_err *err) {
     KL_TRY(kl__restore_check_encryption(run->engine, run->backup, run->keyring.len > 0, err));
     if (!run->backup->is_encrypted) {
         return KL_OK;
     }
-    run->keys.store = run->engine->options.user_keys;
-    if (run->keyring.len > 0) {
-        KL_TRY(read_keyring(run, rules, err));
-    }
+    const struct kl__key_source source = {run->engine, rules, run->keyring, run->stop};
+    KL_TRY(kl__backup_keys_open(&run->keys, &source, run->backup->key.id.page, err));
     KL_TRY(kl__restore_prepare_file(run, kl_backup_n_files(run->backup), err));
     KL_TRY(kl_backup_unlock(run->backup, &run->keys, err));
     return kl__restore_read_keys(run, err);

@@ -24,7 +24,6 @@
 #include <stdlib.h>
 #include <time.h>
 
-#define POLL_MS 20
 #define RETRY_MS 500
 #define LOAD_PART KL_S("/load") /* suffix of the marker which records that a run of the job has begun to load */
 #define HOLDER_NS (60 * INT64_C(1000000000))
@@ -371,15 +370,11 @@ static void await_holder(const struct kl__restore_run *run, const struct kl_back
     }
 }
 
-/* First waits for an unfinished backup job at the same location. That cannot deadlock, because jobs start in submission
- * order, so the backup is already running on another thread. */
 enum kl_rc kl__restore_open(struct kl__restore_run *run, struct kl_err *err) {
     char stage[KL_BACKUP_PATH_MAX];
     kl__backup_stage(run->engine, kl__job_id(run->job), stage);
     kl_autofree struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
-    while (!*run->stop && kl__backup_in_progress(run->engine, run->location)) {
-        nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
-    }
+    kl__backup_await(run->engine, run->location, run->stop);
 
     enum kl_rc rc = kl__backup_location(run->engine, location, err);
     if (rc == KL_OK) {
@@ -391,7 +386,7 @@ enum kl_rc kl__restore_open(struct kl__restore_run *run, struct kl_err *err) {
     run->source = (struct kl__restore_source){run->location, run->backup, run->token + kl__own_group(run->engine)};
     KL_TRY(rc);
     KL_TRY(kl__restore_unlock(run, &location->rules, err));
-    KL_TRY(kl__receipts_load(run, &location->rules, err));
+    KL_TRY(kl__receipts_load(run->engine, &location->rules, run->location, run->stop, &run->receipts, err));
     KL_TRY(kl__receipts_each(run, kl__restore_add_erased, run, err));
     if (run->restore_time_us == 0) {
         return KL_OK;
@@ -403,7 +398,8 @@ enum kl_rc kl__restore_open(struct kl__restore_run *run, struct kl_err *err) {
         kl__log_flush_groups(run->engine);
     }
     if (run->restore_time_us == KL_RESTORE_LATEST) {
-        KL_TRY(kl__restore_log_end(run, &run->restore_time_us, err));
+        const struct kl_deadline until = {.cancelled = run->stop};
+        KL_TRY(kl__backup_log_end(run->engine, run->location, run->backup, until, &run->restore_time_us, err));
     }
     return run->restore_time_us != 0 ? kl__replay_open(run, &location->rules, &run->replay, err) : KL_OK;
 }
