@@ -1,7 +1,7 @@
 // Tests SHOW BACKUPS, VERIFY BACKUP and FROM SCHEDULE, and follows the procedure "A lost machine" of
 // docs/operating/backups.md with the template team-chat.
 import assert from 'node:assert/strict';
-import { mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import type { TestContext } from 'node:test';
 import { MESSAGES } from '../../../examples/team-chat/web/src/queries.js';
 import { findLeader, startCluster } from '../lib/cluster.js';
@@ -251,6 +251,10 @@ test('backups in a directory are listed, verified and chosen, only by administra
       await reject(client, sql, /Admin privileges/);
     }
   }
+
+  cpSync(backup, `${server.dir}/relative/${backup.split('/').at(-1)}`, { recursive: true });
+  await run(root, "RESTORE DATABASE FROM SCHEDULE nightly IN 'relative' TO LATEST");
+  assert.ok(await root.value("SELECT count(*) > 0 FROM system.audit_log WHERE action = 'VERIFY_BACKUP'"));
 
   symlinkSync(backup, `${dir}/nightly-2999-01-01T00-00-00Z`);
   await reject(root, `VERIFY BACKUP ${source}`, /newest backup.*symbolic link/);
