@@ -44,6 +44,7 @@ static enum kl_rc lock_here(struct kl__run *r, struct kl__lock lock, const struc
             }
             usleep(POLL_MS * 1000);
         }
+        me->n_acquired++; /* the statement does not run again, so its snapshot may lack the last holder's commit */
     }
     return KL_OK;
 }

@@ -431,18 +431,6 @@ enum kl_rc kl__lock_in_group(
     return KL_OK;
 }
 
-bool kl__holds_group_locks(struct kl_engine *e, const struct kl__locker *me) {
-    struct kl__group_locks *all = e->txn->group_locks;
-    bool holds = false;
-    pthread_mutex_lock(&all->leases_lock);
-    for (struct lease *l = all->leases; l != NULL && !holds; l = l->next) {
-        drop_released(e, l);
-        holds = l->locker == me && l->n_claims > 0;
-    }
-    pthread_mutex_unlock(&all->leases_lock);
-    return holds;
-}
-
 struct kl__group_locks *kl__group_locks_new(struct kl_engine *e) {
     struct kl__group_locks *all = kl_xcalloc(1, sizeof(*all));
     all->engine = e;

@@ -34,8 +34,6 @@ struct kl__group_lock {
  * KL_E_LOCKED only if is_nowait is set, KL_E_AGAIN after patience_ms, and KL_E_CONFLICT for a deadlock. Blocks. */
 enum kl_rc kl__lock_in_group(
     struct kl_engine *e, struct kl__locker *me, const struct kl__group_lock *lock, struct kl_err *err);
-/* Returns true if `me` holds or awaits a lock in another group. */
-bool kl__holds_group_locks(struct kl_engine *e, const struct kl__locker *me);
 
 extern const struct kl_peer_source kl__group_locks_service;
 

@@ -374,6 +374,7 @@ static enum kl_rc probe_group(struct run *x, uint16_t group, struct kl_err *err)
         }
         if (kl_clock_mono_ms() - since_ms >= KL__GROUP_LATE_MS) {
             kl_err_clear(err);
+            KL_TRY(kl__group_check_timely(x->engine, group, err)); /* that cause ends as soon as the group is back */
             kl__group_set_stalled(x->engine, group);
             return kl__group_check_timely(x->engine, group, err);
         }

@@ -6,9 +6,9 @@
 #include "storage/archive/archive.h"
 #include "storage/rpc/group_requests.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/locks/mirror.h"
 #include "storage/writer/replicate.h"
 #include "txn/dml/proposal.h"
-#include "txn/group_locks.h"
 #include "txn/internal.h"
 
 #include <stdlib.h>
@@ -46,7 +46,7 @@ enum kl_rc kl__run_task(struct kl__run *r, const struct kl__task_kind *kind, str
 }
 
 enum kl_rc kl__await_groups_for_rows(struct kl__run *r, struct kl_err *err) {
-    if (!kl__holds_group_locks(r->engine, r->ctx.locker)) {
+    if (!kl__locks_block_writers(r->ctx.locker)) {
         return kl__task_await_groups(r->engine, &r->ctx.until, err);
     }
     for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {

@@ -12,7 +12,7 @@ struct kl__validation;
 struct kl__job *kl__ddl_begin_job(struct kl_engine *e, const struct kl__task_kind *kind, const struct kl_table *t);
 
 /* Fails, and names the group, if a statement that needs the rows of every group cannot expect to get them. Waits for a
- * late group only if the transaction has not locked a table in other groups yet. */
+ * late group only if the transaction does not block the writers of a table yet. */
 enum kl_rc kl__await_groups_for_rows(struct kl__run *r, struct kl_err *err);
 
 /* Fails if lost shards may have rows of the table, because DDL cannot check or convert them. Any thread. */

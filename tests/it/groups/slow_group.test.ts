@@ -214,6 +214,44 @@ describe('a slow group', { concurrency: false }, () => {
     });
   }
 
+  // The feed has the reservation of the index, the task, the commit and the end of the task.
+  for (const fault of ['task.run:1!', ...[1, 2, 3, 4].flatMap((n) => [`groups.feed:${n}=`, `groups.feed:${n}!`])]) {
+    test(`all groups end with one schema after the fault ${fault}`, { tier: 'long' }, async () => {
+      const table = `step_${Buffer.from(fault).toString('hex')}`;
+      await root.ok(`CREATE USER TABLE ${table} (id SERIAL PRIMARY KEY, n INT)`);
+      await ann.ok(`INSERT INTO ${table} (n) VALUES (1)`);
+      const restartWith = async (faults: string) => {
+        one.arm(faults);
+        await one.kill();
+        await one.start();
+        await eventually(() => root.all('BEGIN; ALTER TABLE probe ALTER id SET NOT NULL; ROLLBACK'), 30_000);
+      };
+      await root.ok('CREATE USER TABLE IF NOT EXISTS probe (id INT)');
+      await restartWith(fault);
+
+      const { error } = await root.sql(`BEGIN; ALTER TABLE ${table} ADD CHECK (n < 10);
+        CREATE UNIQUE INDEX ON ${table} (n); COMMIT`);
+      assert.match(error?.message ?? 'committed', /^committed$|group 1 is unavailable/);
+      assert.match(one.log(), /fault point/);
+      const violations = [1, 10].map((n) => `INSERT INTO ${table} (n) VALUES (${n})`);
+      if (one.alive()) {
+        await ann.sql(violations.join(';')); // succeeds only if the migration has failed
+      }
+      await restartWith('');
+      await catchUp();
+
+      if (error === undefined) {
+        assert.deepEqual(await ann.rows(`SELECT n FROM ${table}`), [[1]]);
+      }
+      await bob.ok(violations[0]);
+      for (const user of [ann, bob]) {
+        for (const sql of violations) {
+          await eventually(() => (error ? user.ok(sql) : user.fail(sql, undefined, /violates|duplicate/i)), 30_000);
+        }
+      }
+    });
+  }
+
   test('a migration holds no lock while it waits for a group that has just failed', { tier: 'long' }, async () => {
     await root.ok('CREATE USER TABLE early (id SERIAL PRIMARY KEY, n INT)');
     await one.kill();
@@ -223,6 +261,11 @@ describe('a slow group', { concurrency: false }, () => {
       await sleep(100); // spreads the writes over the wait
     }
     await migration;
+
+    // Once its transaction has a lock, a statement does not wait for the offline group at all.
+    const since = performance.now();
+    await root.fail5xx('ALTER TABLE early ADD rating INT CHECK (rating > 0)', /group 1 is unavailable/);
+    assert.ok(performance.now() - since < 4000);
     await one.start();
     await untilActive([zero], 1);
   });

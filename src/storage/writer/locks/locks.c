@@ -933,6 +933,14 @@ size_t kl__locks_count_before(const struct kl__locker *me, struct kl__lock lock)
     return me->n_locks - (is_newest && q->attempt >= me->first_attempt);
 }
 
+bool kl__locks_block_writers(const struct kl__locker *me) {
+    const struct kl__lock_request *q = me->newest;
+    while (q != NULL && (q->lock.mode < KL_LOCK_TABLE_SHARE || q->lock.mode > KL_LOCK_EXCLUSIVE)) {
+        q = q->older;
+    }
+    return q != NULL;
+}
+
 void kl__locks_release_used(struct kl__locker *me, uint64_t n) {
     KL_ASSERT(me->awaited == NULL);
 

@@ -17,5 +17,7 @@ bool kl__locks_take_contention(struct kl__locker *me);
 /* Returns the argument with which kl__locks_release_after undoes the acquisition of `lock` and of its tokens. That
  * includes the lock itself if the current statement has just waited for it. */
 size_t kl__locks_count_before(const struct kl__locker *me, struct kl__lock lock);
+/* Returns true if `me` holds or awaits a table lock for which the table's writers must wait. */
+bool kl__locks_block_writers(const struct kl__locker *me);
 
 #endif
