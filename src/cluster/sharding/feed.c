@@ -17,6 +17,7 @@
 #define ENTRIES_MAX 128
 #define ENTRY_MAX ((size_t)1 << 30)
 #define RETAINED_BYTES ((int64_t)64 << 20)
+#define REVOCATION_BYTES ((size_t)64 << 10) /* later entries extend a commit with a revocation only up to this size */
 #define PIECE_HEAD_BYTES 9
 #define TRIM_MAX 100000 /* pieces that one commit deletes */
 
@@ -267,8 +268,9 @@ static enum kl_rc next_entry(struct fetch *f, struct kl__feed_position at, bool 
 /* The properties of feed entries that decide whether they can share a commit. */
 enum {
     HAS_ROWS = 1,
-    CHANGES_ACCESS = 2, /* it invalidates cached credentials or ends sessions */
-    NEEDS_OWN_COMMIT = 4,
+    REVOKES_TOKEN = 2,
+    CHANGES_ACCESS = 4, /* it changes the claims of an account, or ends all of its sessions */
+    NEEDS_OWN_COMMIT = 8,
 };
 
 /* The code that applies a log entry compares most records with their state before the entry, so two commits that change
@@ -284,14 +286,13 @@ static unsigned classify_op(struct kl_engine *e, const struct kl_op *op) {
     case KL_META_DUE:
     case KL_META_EMAIL:
     case KL_META_DIRECTORY:
-    case KL_META_AGENT_TOKEN: /* it has no copy in memory */
         return 0;
     case KL_META_USER:
         return kl__user_op_invalidates(e, op) ? CHANGES_ACCESS : 0;
     case KL_META_REVOKED:
-        return op->kind == KL_OP_PUT ? CHANGES_ACCESS : 0;
     case KL_META_LOGIN:
-        return CHANGES_ACCESS;
+    case KL_META_AGENT_TOKEN:
+        return REVOKES_TOKEN;
     default:
         return kl__cursors_is_account_record(op) ? CHANGES_ACCESS : NEEDS_OWN_COMMIT;
     }
@@ -308,10 +309,13 @@ static unsigned classify_entry(struct kl_engine *e, const struct kl_batch *b, si
     return properties;
 }
 
-/* Returns true if an entry can join the commit of earlier ones. Caches are invalidated only after a commit, so a user
- * who has lost access could briefly read the later rows of the same commit. Those would also delay the revocation. */
-static bool can_merge(unsigned earlier, unsigned next) {
-    return (next & NEEDS_OWN_COMMIT) == 0 && ((earlier & CHANGES_ACCESS) == 0 || (next & HAS_ROWS) == 0);
+/* Returns true if an entry can join the commit of earlier ones, which would then have this size. An account's cached
+ * claims are invalidated only after a commit, so they would still apply to the later rows of the same commit. */
+static bool can_merge(unsigned earlier, unsigned next, size_t bytes) {
+    if ((next & NEEDS_OWN_COMMIT) || ((earlier & CHANGES_ACCESS) && (next & HAS_ROWS))) {
+        return false;
+    }
+    return (earlier & (REVOKES_TOKEN | CHANGES_ACCESS)) == 0 || bytes <= REVOCATION_BYTES;
 }
 
 enum kl_rc kl__feed_fetch(
@@ -333,7 +337,7 @@ enum kl_rc kl__feed_fetch(
 
         /* An entry that is rolled back does not advance *at, so the next call fetches it again, as its first. */
         unsigned next = kl__is_joining(e) ? 0 : classify_entry(e, out, first);
-        if (rc != KL_OK || (!is_first && !can_merge(merged, next))) {
+        if (rc != KL_OK || (!is_first && !can_merge(merged, next, kl_batch_bytes(out)))) {
             kl_batch_rollback(out);
             break;
         }

@@ -1,5 +1,6 @@
 /* The module descriptor of accounts and sessions, and of their export and erasure. */
 #include "storage/writer/module.h"
+#include "auth/changes.h"
 #include "auth/self_deleted.h"
 #include "kv/scrub.h"
 #include "modules/state.h"
@@ -147,10 +148,13 @@ static enum kl_rc apply_user(struct kl__replicated *r, const struct kl_op *op, s
     return KL_OK;
 }
 
-/* Records the user of a deleted session, which may have been revoked. */
+/* Records the user of a deleted session, which may have been revoked. The revocation precedes the deletion and is
+ * already in memory, so it takes effect here, before the later rows of a merged feed entry can be read. */
 static enum kl_rc apply_login(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
     if (op->value.ptr == NULL) {
-        add_change(r, kl_slice(op->key.ptr + 1, strnlen(op->key.ptr + 1, op->key.len - 1)), CACHE_INVALID);
+        const struct kl_slice user = kl_slice(op->key.ptr + 1, strnlen(op->key.ptr + 1, op->key.len - 1));
+        kl_tokens_touch_user(r->engine->options.tokens, user);
+        add_change(r, user, CACHE_INVALID);
     }
     return KL_OK;
 }

@@ -73,16 +73,18 @@ describe('a slow group', { concurrency: false }, () => {
     assert.ok(longestMs < PAUSE_MAX_MS, `a write took ${longestMs} ms`);
   }
 
-  test('logins and messages share the commits of a group that is behind', async () => {
+  test('logins, logouts and messages share the commits of a group that is behind', async () => {
     const names = Array.from({ length: 20 }, (_, i) => `guest${i}`);
     await root.all(names.map((name) => `CREATE USER ${name} WITH PASSWORD '${PASSWORD}'`).join(';'));
     const before = await commitsOfOne();
+    const logouts = [];
     blockDisk();
     for (const name of names) {
-      await zero.login(name, PASSWORD);
+      logouts.push((await zero.login(name, PASSWORD)).post('/v1/api/auth/logout', {}));
       await root.ok('INSERT INTO news VALUES ($1)', [name]);
     }
     unblockDisk();
+    await Promise.all(logouts);
     assert.equal(await one.root().value('SELECT count(*) FROM news'), '20');
     const commits = (await commitsOfOne()) - before;
     assert.ok(commits <= 5, `${commits} commits`);
@@ -94,7 +96,7 @@ describe('a slow group', { concurrency: false }, () => {
     for (const user of [cat, dan, eve]) {
       await root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, user.user)} TO GROUP 1`);
       const socket = await Socket.open(user);
-      socket.subscribe('s', "SELECT body FROM news WHERE body = 'secret'");
+      socket.subscribe('s', "SELECT body FROM news WHERE body LIKE 'after %'");
       await socket.take(1, 's');
       await user.ok('SELECT 1'); // caches the token
       sockets.push(socket);
@@ -109,18 +111,19 @@ describe('a slow group', { concurrency: false }, () => {
       pending.push(root.ok(`ALTER USER cat SET ROLE '${role}'`));
       await untilTrue(`SELECT role = '${role}' FROM system.users WHERE user_id = 'cat'`);
     }
+    await root.ok("INSERT INTO news VALUES ('after cat')");
     pending.push(through(zero, dan).post('/v1/api/auth/logout', {}));
     await untilTrue("SELECT count(*) = 0 FROM system.sessions WHERE user_id = 'dan'");
     await zero.login('eve');
-    await root.ok("INSERT INTO news VALUES ('secret')");
+    await root.ok("INSERT INTO news VALUES ('after cat and dan')");
     unblockDisk();
     await Promise.all(pending);
 
-    await sockets[2].find((m) => m.type === 'change' && JSON.stringify(m).includes('secret'));
+    await sockets[2].find((m) => m.type === 'change' && JSON.stringify(m).includes('and dan'));
     await sockets[2].close();
     for (const [i, user] of [cat, dan].entries()) {
       assert.equal((await user.sql('SELECT 1')).http, 401);
-      assert.ok(!sockets[i].messages.some((m) => m.type === 'change'), user.user);
+      assert.doesNotMatch(JSON.stringify(sockets[i].messages), new RegExp(`(after|and) ${user.user}`));
       sockets[i].drop();
     }
   });
