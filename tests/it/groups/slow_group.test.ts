@@ -58,13 +58,13 @@ describe('a slow group', { concurrency: false }, () => {
     return wire;
   }
 
-  /** Runs an action while Bob writes to a table, and checks that he never waits long. */
-  async function whileBobWrites(table: string, action: () => Promise<unknown>): Promise<void> {
+  /** Runs an action while a user writes to a table, and checks that no write waits long. */
+  async function whileWriting(user: Client, table: string, action: () => Promise<unknown>): Promise<void> {
     let [isDone, longestMs] = [false, 0];
     const write = async () => {
       while (!isDone) {
         const since = performance.now();
-        await bob.ok(`INSERT INTO ${table} (n) VALUES (1)`);
+        await user.ok(`INSERT INTO ${table} (n) VALUES (1)`);
         longestMs = Math.max(longestMs, performance.now() - since);
         await sleep(50); // keeps the load light
       }
@@ -187,7 +187,7 @@ describe('a slow group', { concurrency: false }, () => {
       const migration = await begin(t, zero, 'root', `${change}; CREATE UNIQUE INDEX ON ${table} (id, n)`);
       await start();
       try {
-        await whileBobWrites(table, async () => {
+        await whileWriting(bob, table, async () => {
           await assert.rejects(migration.rows('COMMIT'), unavailable);
           await untilProblem(zero, `${problem}: group 1`);
           await Promise.all(
@@ -249,7 +249,10 @@ describe('a slow group', { concurrency: false }, () => {
       await bob.ok(violations[0]);
       for (const user of [ann, bob]) {
         for (const sql of violations) {
-          await eventually(() => (error ? user.ok(sql) : user.fail(sql, undefined, /violates|duplicate/i)), 30_000);
+          await eventually<unknown>(
+            () => (error ? user.ok(sql) : user.fail(sql, undefined, /violates|duplicate/i)),
+            30_000,
+          );
         }
       }
     });
@@ -284,6 +287,21 @@ describe('a slow group', { concurrency: false }, () => {
     } finally {
       unblockDisk();
       await inserted;
+    }
+  });
+
+  test('a group that falls silent during migrations does not stop a third one', { tier: 'long' }, async () => {
+    const [two] = await addGroup(cluster);
+    await root.all('CREATE USER TABLE x (id SERIAL PRIMARY KEY, n INT); CREATE USER TABLE y (id INT PRIMARY KEY)');
+    process.kill(two.pid, 'SIGSTOP');
+    try {
+      await whileWriting(ann, 'x', async () => {
+        const migration = 'BEGIN; ALTER TABLE x ADD a INT; ALTER TABLE y ADD a INT; ALTER TABLE x ADD CHECK (n > 0)';
+        await root.fail5xx(`${migration}; COMMIT`, /group 2 is unavailable/);
+        await root.all('BEGIN; ALTER TABLE x ADD a INT; ALTER TABLE y ADD a INT; COMMIT');
+      });
+    } finally {
+      process.kill(two.pid, 'SIGCONT');
     }
   });
 });
