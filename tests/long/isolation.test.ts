@@ -105,6 +105,7 @@ const names = readdirSync(DIRECTORY).map((file) => file.replace('.spec', ''));
 for (const name of names.filter((each) => !OMITTED.test(each))) {
   test(name, async (t) => {
     if (names.indexOf(name) % 10 === 0) await deployment.failOver();
+    await deployment.findLeader();
     [here, there] = [new Runner([deployment.leader]), new Runner([postgres.socket])];
     t.after(() => [here, there].forEach((runner) => runner.close()));
     const original = readSchedules(name);

@@ -18,9 +18,14 @@ export class Deployment {
     const links = new Links();
     const nodes = isCluster ? await startCluster(options, undefined, links) : [await Server.start(options)];
     const deployment = new Deployment(nodes, links);
-    deployment.leader = isCluster ? await findLeader(nodes) : nodes[0];
+    await deployment.findLeader();
     await deployment.leader.createUser('postgres', 'dba');
     return deployment;
+  }
+
+  /** Updates `leader`. On a busy machine, a cluster can elect another one without a fault. */
+  async findLeader(): Promise<void> {
+    this.leader = isCluster ? await findLeader(this.nodes) : this.nodes[0];
   }
 
   /** A follower, or the only server. */
@@ -37,7 +42,7 @@ export class Deployment {
     await findLeader(nodes.filter((node) => node !== leader));
     await (isKill ? leader.start() : links.heal());
     await untilHealthy(nodes);
-    this.leader = await findLeader(nodes);
+    await this.findLeader();
   }
 
   /** Stops the servers. Throws if the nodes of a cluster have different data. */
