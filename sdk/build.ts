@@ -23,6 +23,7 @@ interface Manifest {
   exports: Record<string, string>;
   bin?: Record<string, string>;
   peerDependencies?: Record<string, string>;
+  peerDependenciesMeta?: Record<string, { optional: boolean }>;
   browser?: Record<string, string | false>;
   [more: string]: unknown;
 }
@@ -38,8 +39,6 @@ export interface Package {
   /** The peer dependencies, with their version ranges. */
   peers: Record<string, string>;
 }
-
-const CLIENT = '@kalamdb/client';
 
 const sources = () =>
   readdirSync(join(root, 'sdk')).filter((dir) => existsSync(join(root, 'sdk', dir, 'package.json')));
@@ -64,11 +63,13 @@ function publish({ exports, bin, browser, ...rest }: Manifest): object {
     require: condition(source, 'cjs'),
   }));
   const main = exports['.']!;
+  const ownPeers = Object.keys(rest.peerDependencies ?? {}).filter((name) => name.startsWith('@kalamdb/'));
+  const optional = Object.fromEntries(ownPeers.map((name) => [name, { optional: true }]));
   return {
     ...rest,
     private: true, // prevents `npm publish`, because these names on the public registry belong to another project
     // npm would install a missing required peer from that registry.
-    ...(rest.peerDependencies?.[CLIENT] && { peerDependenciesMeta: { [CLIENT]: { optional: true } } }),
+    ...(ownPeers.length > 0 && { peerDependenciesMeta: { ...rest.peerDependenciesMeta, ...optional } }),
     main: compiled(main, 'cjs'),
     module: compiled(main, 'esm'),
     types: compiled(main, 'cjs', 'd.ts'), // fallback for tools that do not support the `exports` field of package.json
@@ -115,6 +116,12 @@ function writeReexports(dir: string, { name, exports }: Manifest, to: string, fo
   }
 }
 
+/** Returns a package's reference. Relative links are removed, because their targets are not included. */
+function readmeOf(dir: string): string {
+  const page = dir === 'ai' ? readFileSync(join(root, 'docs/reference/sdk-ai.md'), 'utf8') : sdkManual();
+  return page.replace(/\[([^\]]+)\]\((?!https?:|#)[^)]+\)/g, '$1');
+}
+
 /** Runs tsc to write the type declarations of all packages to `to`, with one subdirectory per package. */
 function declare(dirs: string[], to: string): void {
   const config = {
@@ -145,9 +152,6 @@ function declare(dirs: string[], to: string): void {
 export async function buildPackages(out: string, { types = true } = {}): Promise<Package[]> {
   const dirs = sources();
   const declarations = join(out, '.types');
-  // The SDK's documentation page becomes the README of every package. Relative links are removed, because their targets
-  // are not included.
-  const readme = sdkManual().replace(/\[([^\]]+)\]\((?!https?:|#)[^)]+\)/g, '$1');
   rmSync(out, { recursive: true, force: true });
   if (types) {
     declare(dirs, declarations);
@@ -174,7 +178,7 @@ export async function buildPackages(out: string, { types = true } = {}): Promise
       for (const file of readdirSync(join(root, 'sdk', dir)).filter((one) => one.endsWith('.sql'))) {
         cpSync(join(root, 'sdk', dir, file), join(path, file));
       }
-      writeFileSync(join(path, 'README.md'), readme);
+      writeFileSync(join(path, 'README.md'), readmeOf(dir));
       const entries = Object.keys(manifest.exports).map((entry) => name + entry.slice(1));
       packages.push({ dir, name, path, entries, peers: manifest.peerDependencies ?? {} });
     }

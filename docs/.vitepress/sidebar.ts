@@ -130,7 +130,11 @@ const sections: [string, string, string[]][] = [
       'kalam-allow',
     ],
   ],
-  ['TypeScript SDK', 'reference', ['sdk', 'sdk-live', 'sdk-queries', 'sdk-frameworks', 'sdk-agents', 'sdk-workers']],
+  [
+    'TypeScript SDK',
+    'reference',
+    ['sdk', 'sdk-live', 'sdk-queries', 'sdk-frameworks', 'sdk-agents', 'sdk-workers', 'sdk-ai'],
+  ],
   ['Python SDK', 'reference', ['python']],
   [
     'HTTP and WebSocket',

@@ -1,30 +1,31 @@
-// Tests the protocol of the assistant templates. The same suite runs against both backends.
+// Tests @kalamdb/ai and kalamdb.ai in the assistant templates. The same suite runs against both backends.
 // Runs alone: it measures how long a reply waits for another user's replies.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { text as readText } from 'node:stream/consumers';
-import { after, before } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
+import { mayHaveRun } from '@kalamdb/ai';
 import type { Client } from '@kalamdb/client';
-import { BACKEND_USER, mayHaveRun, parseParts } from '../../examples/assistant-python/web/src/parts.js';
 import { runJob } from '../../tests/it/lib/jobs.js';
 import { assertTiming } from '../../tests/it/lib/random.js';
 import { describe, test } from '../../tests/it/lib/test.js';
 import { parseJson } from '../client/src/json.js';
-import { BUDGET, MAX_STREAMS, startAssistant, until } from './lib/assistant_template.js';
+import { conversationTests, transcripts } from './lib/assistant_conversations.js';
+import { type Assistant, BUDGET, MAX_STREAMS, startAssistant, until } from './lib/assistant_template.js';
 import { PIXEL } from './lib/openai.js';
 
-const CHANGE = 'SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2';
 const TOOL_COMMIT = /^(?=.*"transaction_id").*"COMMIT"/s;
 const MAY_HAVE_RUN = 'The call has no result, but it may have run.';
 const LONG = { tier: 'long' } as const;
 
 function suite(language: 'typescript' | 'python') {
-  let app: Awaited<ReturnType<typeof startAssistant>>;
+  let app: Assistant;
   before(async () => {
     app = await startAssistant(language);
   });
   after(() => app.stop());
+  conversationTests(language, () => app);
   const drained = () =>
     until(async () =>
       assert.equal(Number(await app.server.root().value('SELECT sum(lag) FROM system.topic_groups')), 0),
@@ -116,8 +117,7 @@ function suite(language: 'typescript' | 'python') {
     assert.deepEqual(JSON.parse(ann.calls()[0].approval!.requestReason!), [{ body: 'Tea' }]);
     assert.deepEqual(await ann.memories(), []);
 
-    const [change] = await ann.client.sql(CHANGE, [BACKEND_USER, `assistant:${ann.last().id}/1`]);
-    await ann.client.sql`UNDO ${change.change_id}`;
+    assert.deepEqual(await ann.chat.undo((await ann.chat.findChange(ann.last().id, 1))!), []);
     assert.deepEqual(await ann.memories(), ['Tea']);
     await ann.chat.sendMessage({ text: 'And now?' });
     assert.match((await ann.finish())[0], /has undone/);
@@ -185,7 +185,7 @@ function suite(language: 'typescript' | 'python') {
       ['send', 'refuse', 'No such city.'],
     ];
     (await ann.ask('Try')).callTools(...cases.map(([name, how]): [string, object] => [name, { how }]));
-    const expected = cases.map(([, , message]) => message);
+    const expected = cases.map(([, , message]) => message || '[empty]');
     assert.deepEqual(await ann.finish(), expected);
     assert.ok(ann.calls().every(({ state }) => state === 'output-error'));
     assert.deepEqual(await ann.memories(), []);
@@ -281,7 +281,7 @@ function suite(language: 'typescript' | 'python') {
     await ann.chat.sendMessage({ text: 'First' });
     await ann.shows('done', 'Reply 1');
     for (const remove of ["SELECT app.regenerate($id, 'new')", 'DELETE FROM app.prompts WHERE id = $id RETURNING 1']) {
-      const held = app.hold('before', /ORDER BY r\.id DESC/);
+      const held = app.hold('before', /WITH RECURSIVE/);
       await ann.chat.sendMessage({ text: 'Second' });
       const resume = await held;
       const [id] = await ann.column('SELECT id FROM app.prompts ORDER BY position DESC LIMIT 1');
@@ -292,14 +292,24 @@ function suite(language: 'typescript' | 'python') {
     assert.deepEqual([calls, await ann.column('SELECT sum(tokens)::int FROM app.usage')], [2, [30]]);
   });
 
-  test('a worker does not start with an account whose changes Undo would not find', { tier: 'slow' }, async (t) => {
-    await app.server.createUser('other', 'service');
-    const worker = app.spawnWorker('other', 'pipe');
+  async function assertStartFails(t: TestContext, user: string, expected: RegExp) {
+    const worker = app.spawnWorker(user, 'pipe');
     t.after(() => worker.kill('SIGKILL'));
     const exited = once(worker, 'exit', { signal: AbortSignal.timeout(120_000) });
     const [log, [status]] = await Promise.all([readText(worker.stderr!), exited]);
-    assert.match(log, /KALAMDB_USER must be "backend"/);
-    assert.equal(status, 1);
+    assert.match(log, expected);
+    assert.notEqual(status, 0);
+  }
+
+  test('a worker does not start with an account whose changes Undo would not find', { tier: 'slow' }, async (t) => {
+    await app.server.createUser('other', 'service');
+    await assertStartFails(t, 'other', /logged in as "other", but Undo finds only the changes of "backend"/);
+  });
+
+  test('a worker does not start without a function that the page needs', { tier: 'slow' }, async (t) => {
+    await app.server.root().ok('ALTER FUNCTION app.expire RENAME TO renamed');
+    t.after(() => app.server.root().ok('ALTER FUNCTION app.renamed RENAME TO expire'));
+    await assertStartFails(t, 'backend', /does not fit the assistant: .*expire.*apply the migrations/);
   });
 
   test("a tool's transaction cannot commit after Stop", async (t) => {
@@ -352,8 +362,7 @@ function suite(language: 'typescript' | 'python') {
     const [eve, ann] = [await app.createUser(t), await app.createUser(t)];
     const secret = 'Qz7vXk2wJp9y';
     await eve.client.insert('app.notes', { name: 'a.txt', body: secret });
-    await eve.chat.sendMessage({ text: secret, files: [new File([PIXEL, secret], 'a.png')] });
-    (await app.model.next()).callTools(['add_memory', { body: secret }]);
+    (await eve.ask(secret, [new File([PIXEL, secret], 'a.png')])).callTools(['add_memory', { body: secret }]);
     await eve.decide(true);
     await eve.finish();
     await drained();
@@ -397,14 +406,29 @@ function suite(language: 'typescript' | 'python') {
     }
   });
 
-  test('a reply fails after 40 steps', { tier: 'slow' }, async (t) => {
+  test('a reply fails after 40 calls to the model, even if each needed an approval', { tier: 'slow' }, async (t) => {
     const ann = await app.createUser(t);
-    await ann.chat.sendMessage({ text: 'Search forever' });
-    for (let i = 0; i < 20; i++) {
-      (await app.model.next()).callTools(['search_notes', { query: 'more' }]);
+    await ann.chat.sendMessage({ text: 'Remember forever' });
+    for (let i = 0; i < 40; i++) {
+      (await app.model.next()).callTools(['add_memory', { body: 'More' }]);
+      await until(() => assert.equal(ann.calls()[i].state, 'approval-requested'));
+      await ann.decide(true);
     }
     await ann.shows('failed');
-    assert.equal(ann.calls().length, 20);
+    assert.equal((await ann.memories()).length, 40);
+  });
+
+  test('a reply fails if it has more than 200 calls of tools', async (t) => {
+    const ann = await app.createUser(t);
+    (await ann.ask('Write')).callTools(...Array(201).fill(['write', { how: 'insert' }]));
+    await ann.shows('failed');
+    assert.deepEqual([ann.chat.error!.message, await ann.memories()], ['The reply needed too many steps.', []]);
+  });
+
+  test("a tool's context names its conversation", async (t) => {
+    const ann = await app.createUser(t);
+    (await ann.ask('Where?')).callTools(['read', { how: 'where' }]);
+    assert.deepEqual(await ann.finish(), [ann.chat.id]);
   });
 
   test('an offline prompt and a request for approval survive a restart', { tier: 'slow' }, async (t) => {
@@ -496,10 +520,10 @@ function suite(language: 'typescript' | 'python') {
   }
 }
 
-test('the page does not round an integer in the input of a call', () => {
-  const [call] = parseParts('[{"type":"tool-x","input":[393606664034455553,1000000000000000,1.50]}]', null);
-  assert.deepEqual(call, { type: 'tool-x', input: ['393606664034455553', 1e15, 1.5] });
-});
-
 describe('typescript', () => suite('typescript'));
 describe('python', () => suite('python'));
+
+test('both workers send equivalent requests in the generated conversations', () => {
+  assert.ok(transcripts.typescript.length > 0);
+  assert.deepEqual(transcripts.python, transcripts.typescript);
+});

@@ -16,6 +16,7 @@ import { eventually } from '../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
 import { buildPackages } from '../build.js';
+import { NO_ANSWER } from './lib/assistant_rules.js';
 import { openBrowser } from './lib/browser.js';
 import { PIXEL, startModel } from './lib/openai.js';
 import { python, sources } from './lib/python.js';
@@ -124,13 +125,17 @@ test('the tests pin the versions that the template installs', () => {
     {
       ...pins('tests/clients/pins/assistant-web'),
       typescript: pins('.').typescript,
+      '@kalamdb/ai': 'file:../vendor/ai.tgz',
       '@kalamdb/client': 'file:../vendor/client.tgz',
       '@kalamdb/consumer': 'file:../vendor/consumer.tgz',
       '@kalamdb/react': 'file:../vendor/react.tgz',
     },
   );
   const tools = JSON.parse(read(join(root, 'package.json')));
-  for (const [name, version] of Object.entries(backend.devDependencies)) {
+  const libraries = Object.entries({ ...dependencies, ...backend.dependencies }).filter(([name]) =>
+    /^(@?ai|zod)/.test(name),
+  );
+  for (const [name, version] of [...libraries, ...Object.entries(backend.devDependencies)]) {
     assert.equal(version, tools.dependencies[name] ?? tools.devDependencies[name], name);
   }
   const pinned = read(join(root, 'tests/clients/pins/python-sdk/requirements.txt')).split('\n');
@@ -470,7 +475,7 @@ async function worksInChromium(t: TestContext, language: string) {
     await screenshot(page, 'chat');
   });
 
-  await step('model errors are visible, and stay out of the history', async () => {
+  await step('model errors are visible, and their prompts stay in the history', async () => {
     const question = '東京 and Lisbon? '.repeat(300).trim(); // more words than a search accepts
     (await ask(question)).fail(401, 'Incorrect key sk-test');
     await shows('[role=alert]', 'The model provider rejected the API key (HTTP 401).');
@@ -482,7 +487,7 @@ async function worksInChromium(t: TestContext, language: string) {
     await screenshot(page, 'errors');
     await button('Try again').click();
     const call = await model.next();
-    assert.deepEqual(historyOf(call), ['Plan a weekend in Lisbon', PLAN, '???']);
+    assert.deepEqual(historyOf(call), ['Plan a weekend in Lisbon', PLAN, question, NO_ANSWER, '???']);
     call.end('Done ![](/leak) <img src="/leak"> <script>x()</script> [a](javascript:x()) [b](https://b.example/?q=1)');
     await shows('article[aria-busy=false] a', 'https://b.example/?q=1');
     assert.equal(await page.locator('img, article script').count(), 0);
@@ -519,7 +524,7 @@ async function worksInChromium(t: TestContext, language: string) {
     await stored('The end');
   });
 
-  await step('Stop works without a worker, and the stopped question never reaches the model', async () => {
+  await step('Stop works without a worker, and the stopped question stays in the history', async () => {
     await killBackend();
     await page.getByRole('textbox').fill('Is anybody there?');
     await button('Send').click();
@@ -528,7 +533,7 @@ async function worksInChromium(t: TestContext, language: string) {
     await restartBackend();
     const call = await ask('And now?');
     const history = historyOf(call);
-    assert.deepEqual(history, ['Tell me a long story', 'The end', 'And now?']);
+    assert.deepEqual(history, ['Tell me a long story', 'The end', 'Is anybody there?', NO_ANSWER, 'And now?']);
     call.end('Yes');
     await shows('article[aria-busy=false]', 'The end', '', 'Yes');
   });

@@ -30,17 +30,17 @@ add_files("assistant-python;assistant-typescript;team-chat" assistant-python
     web/src/ui.tsx web/policy.ts web/tsconfig.json web/vite.config.ts)
 add_files("assistant-python;assistant-typescript" assistant-python
     .env.example README.md migrations/0001_start.sql screenshot.png web/index.html web/package.json seed.sql
-    web/src/Conversation.tsx web/src/Reply.tsx web/src/chat.ts web/src/parts.ts
+    web/src/Conversation.tsx web/src/Reply.tsx
     web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/icons.tsx
     web/src/main.tsx web/src/queries.ts web/src/style.css migrations/allowed.sql)
 add_files("assistant-typescript;team-chat" assistant-typescript
     backend/bundle.mjs backend/provider.ts backend/package.json backend/tsconfig.json deploy/backend.sh)
 add_files(assistant-python assistant-python
-    backend/database.py backend/prompt.py backend/protocol.py backend/provider.py backend/scripted.py backend/search.py
+    backend/database.py backend/prompt.py backend/provider.py backend/scripted.py backend/search.py
     backend/tools.py backend/main.py backend/models.py backend/requirements.txt deploy/backend.sh kalam.toml
     backend/queries.py web/src/kalam.ts)
 add_files(assistant-typescript assistant-typescript
-    backend/database.ts backend/main.ts backend/prompt.ts backend/protocol.ts backend/scripted.ts backend/search.ts
+    backend/database.ts backend/main.ts backend/prompt.ts backend/scripted.ts backend/search.ts
     backend/queries.ts backend/tools.ts kalam.toml web/src/kalam.ts)
 add_files(team-chat team-chat kalam.toml seed.sql web/src/App.tsx
     .env.example README.md backend/main.ts migrations/0001_start.sql web/index.html web/package.json

@@ -5,21 +5,13 @@ from datetime import date
 from typing import Any
 
 from dotenv import load_dotenv
-from kalamdb import AsyncKalam, AsyncSession, AsyncTransaction, KalamError
+from kalamdb import AsyncKalam, KalamError
+from kalamdb.ai import Sql
 
 load_dotenv()
 DAILY_TOKENS = int(os.getenv("DAILY_TOKENS") or 1_000_000)
 
-BACKEND_USER = "backend"  # Undo finds the changes of tools by this name, so the page must have the same one.
-if os.getenv("KALAMDB_USER") != BACKEND_USER:
-    raise RuntimeError(
-        f'KALAMDB_USER must be "{BACKEND_USER}" for Undo to work, '
-        "or change BACKEND_USER in backend/database.py and web/src/parts.ts"
-    )
-
-db = AsyncKalam(user=BACKEND_USER)  # reads KALAMDB_URL and KALAMDB_PASSWORD
-
-Sql = AsyncSession | AsyncTransaction  # runs statements as one user
+db = AsyncKalam(user=os.environ["KALAMDB_USER"])  # reads KALAMDB_URL and KALAMDB_PASSWORD
 
 
 async def find(user: Sql, query: str, *params: int) -> dict[str, Any] | None:

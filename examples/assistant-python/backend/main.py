@@ -1,31 +1,24 @@
 """The backend: workers that write replies and index notes, and a route that searches memories."""
 
 from fastapi import FastAPI
-from kalamdb import AsyncJob
+from kalamdb.ai import Assistant, register
 from kalamdb.fastapi import CurrentUser, lifespan
 
-from database import db
-from models import AppSteps
-from protocol import run_step
+from database import DAILY_TOKENS, db
+from prompt import INSTRUCTIONS, with_context
+from provider import model
 from search import index, recall
 from tools import tools
 
 app = FastAPI(lifespan=lifespan(db))  # also runs the workers
 
 db.worker("app.unindexed", group="passages", start="earliest", concurrency=4)(index)
-
-
-@db.worker(
-    "app.work",
-    group="replies",
-    model=AppSteps,
-    start="earliest",
-    concurrency=20,
-    attempts=1,
-    order_by=lambda message: (message.user, message.offset % 2),  # A user occupies at most two of the handlers.
+register(
+    db,
+    Assistant(
+        model=model, instructions=INSTRUCTIONS, with_context=with_context, tools=tools, daily_tokens=DAILY_TOKENS
+    ),
 )
-async def reply(job: AsyncJob[AppSteps]) -> None:
-    await run_step(job, tools)
 
 
 @app.get("/api/memories")

@@ -44,6 +44,8 @@ class AppPrompts:
     conversation: UUID
     parts: Any
     image: FileRef | None
+    parent: str | None
+    edit_of: str | None
 
 
 @dataclass

@@ -1,11 +1,9 @@
 """The models that .env configures. Any other model of Pydantic AI can replace `model`."""
 
-import logging
 import os
 
 from dotenv import load_dotenv
 from openai import AsyncOpenAI
-from pydantic_ai import ModelHTTPError
 from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.profiles.openai import OpenAIModelProfile
 from pydantic_ai.providers.openai import OpenAIProvider
@@ -16,7 +14,7 @@ load_dotenv()
 MODEL = os.getenv("OPENAI_MODEL")
 EMBEDDING_MODEL = os.getenv("OPENAI_EMBEDDING_MODEL")
 
-# A local model needs no key. Retries are off, because each attempt needs its own reservation in the user's budget.
+# A local model needs no key. Retries are off, because the worker retries within the user's budget.
 client = AsyncOpenAI(api_key=os.getenv("OPENAI_API_KEY") or "none", max_retries=0)
 profile = OpenAIModelProfile(
     openai_chat_streaming_requires_finish_reason=True,  # Otherwise, a broken response would count as complete.
@@ -25,18 +23,3 @@ profile = OpenAIModelProfile(
 )
 provider = OpenAIProvider(openai_client=client)
 model = OpenAIChatModel(MODEL, provider=provider, profile=profile) if MODEL else scripted_model
-
-REASONS = {
-    401: "The model provider rejected the API key",
-    404: "The model provider does not have the configured model",
-    429: "The model provider's rate limit or budget is exhausted",
-}
-
-
-def explain(error: Exception) -> str:
-    """Logs a provider's error, which can quote the key, and returns a message that users may see."""
-    logging.error("the model failed: %r", error)
-    if isinstance(error, ModelHTTPError):
-        reason = REASONS.get(error.status_code, "The model provider reported an error")
-        return f"{reason} (HTTP {error.status_code})."
-    return "The connection to the model failed."

@@ -5,9 +5,10 @@ import re
 from typing import Any
 
 from kalamdb import AsyncJob
+from kalamdb.ai import Sql
 from openai import APIError
 
-from database import Sql, charge, find
+from database import charge, find
 from models import AppMemories
 from provider import EMBEDDING_MODEL, client
 from queries import SEARCH_MEMORIES

@@ -6,10 +6,10 @@ never let it run SQL that the model wrote.
 
 from typing import Annotated
 
+from kalamdb.ai import Context, Tool
 from pydantic import Field
 
 import search
-from protocol import Context, Tool
 
 
 async def search_notes(context: Context, query: str) -> object:

@@ -8,12 +8,15 @@ CREATE USER TABLE app.conversations (
 );
 
 -- A prompt is one text part of a UIMessage, and at most one image. It costs calls to the model, so it has a quota.
+-- Prompts form a tree, in which an edit starts a branch. A reply receives the ancestors of its prompt.
 CREATE USER TABLE app.prompts (
   id TEXT PRIMARY KEY CHECK (length(id) <= 64),
   position BIGINT NOT NULL DEFAULT SNOWFLAKE_ID(),
   conversation UUID NOT NULL REFERENCES app.conversations ON DELETE CASCADE,
   parts JSONB NOT NULL,
   image FILE,
+  parent TEXT REFERENCES app.prompts,
+  edit_of TEXT, -- the prompt of which this one is a new version
   CONSTRAINT one_text CHECK (jsonb_array_length(parts) = 1 AND length(parts::text) <= 50000
     AND coalesce(jsonb_typeof(parts -> 0 -> 'text') = 'string', false)
     AND length(parts -> 0 ->> 'text') BETWEEN 1 AND 8000),
@@ -21,6 +24,7 @@ CREATE USER TABLE app.prompts (
     AND image ->> 'mime' IN ('image/png', 'image/jpeg', 'image/gif', 'image/webp'))
 ) WITH (USER_WRITES = '10 per minute, 100 per day', USER_BYTES = '200 MB');
 CREATE INDEX ON app.prompts (conversation);
+CREATE INDEX ON app.prompts (parent);
 
 -- A reply advances in steps, each of which calls either the model or one tool.
 CREATE USER TABLE app.replies (
@@ -74,7 +78,7 @@ CREATE INDEX ON app.passages (note);
 REVOKE INSERT, UPDATE, DELETE ON app.replies, app.steps, app.usage FROM authenticated;
 REVOKE INSERT, UPDATE ON app.prompts, app.notes, app.passages FROM authenticated;
 GRANT INSERT (name, body) ON app.notes TO authenticated;
-GRANT INSERT (id, conversation, parts, image) ON app.prompts TO authenticated;
+GRANT INSERT (id, conversation, parts, image, parent, edit_of) ON app.prompts TO authenticated;
 
 -- An UNDO has the user's privileges, so it could not restore these rows after an agent has deleted them.
 CREATE FUNCTION app.reject_agent() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -97,7 +101,22 @@ BEGIN
 END $$;
 CREATE TRIGGER touch_conversation BEFORE INSERT ON app.prompts FOR EACH ROW EXECUTE FUNCTION app.touch_conversation();
 
--- A new prompt stops the unfinished reply, which also cancels its request for approval.
+-- Gives an edit the parent of the edited prompt, and by default its image. Any other prompt follows the newest one,
+-- unless it names a parent that still exists. Triggers fire in the order of their names, so the conversation is locked.
+CREATE FUNCTION app.use_parent() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  IF NEW.edit_of IS NOT NULL THEN
+    SELECT parent, coalesce(NEW.image, image) INTO NEW.parent, NEW.image FROM app.prompts
+      WHERE id = NEW.edit_of AND conversation = NEW.conversation;
+    IF NOT FOUND THEN RAISE EXCEPTION 'the edited prompt no longer exists'; END IF;
+  ELSIF NOT EXISTS (SELECT FROM app.prompts WHERE id = NEW.parent AND conversation = NEW.conversation) THEN
+    NEW.parent := (SELECT id FROM app.prompts WHERE conversation = NEW.conversation ORDER BY position DESC LIMIT 1);
+  END IF;
+  RETURN NEW;
+END $$;
+CREATE TRIGGER use_parent BEFORE INSERT ON app.prompts FOR EACH ROW EXECUTE FUNCTION app.use_parent();
+
+-- A new prompt or an edit stops the unfinished reply, which also cancels its request for approval.
 CREATE FUNCTION app.start_reply() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql AS $$
 DECLARE created BIGINT;
 BEGIN
@@ -137,11 +156,15 @@ END $$;
 GRANT EXECUTE ON FUNCTION app.stop, app.expire, app.decide TO authenticated;
 
 -- Replaces a prompt and its reply with a copy of the prompt, which counts toward the quota.
-CREATE FUNCTION app.regenerate(prompt_id TEXT, new_id TEXT) RETURNS VOID LANGUAGE sql AS $$
-  INSERT INTO app.prompts (id, conversation, parts, image)
-    SELECT new_id, conversation, parts, image FROM app.prompts WHERE id = prompt_id;
+CREATE FUNCTION app.regenerate(prompt_id TEXT, new_id TEXT) RETURNS VOID LANGUAGE plpgsql AS $$
+BEGIN
+  IF EXISTS (SELECT FROM app.prompts WHERE parent = prompt_id) THEN
+    RAISE EXCEPTION 'only the last reply of a branch can be regenerated' USING HINT = 'Edit the prompt instead.';
+  END IF;
+  INSERT INTO app.prompts (id, conversation, parts, edit_of)
+    SELECT new_id, conversation, parts, id FROM app.prompts WHERE id = prompt_id;
   DELETE FROM app.prompts WHERE id = prompt_id;
-$$;
+END $$;
 
 -- The next two functions are for the backend. They must not be SECURITY DEFINER, or users could call them.
 
@@ -190,7 +213,7 @@ CREATE TOPIC app.unindexed
 ALTER TOPIC app.unindexed ADD SOURCE app.notes ON INSERT WITH (payload = 'key');
 
 -- The writes and calls that the page can make with the SDK's methods. `kalam allow` lists its other SQL.
-ALLOW INSERT (id, conversation, parts, image) ON app.prompts RETURNING;
+ALLOW INSERT (id, conversation, parts, image, parent, edit_of) ON app.prompts RETURNING;
 ALLOW DELETE ON app.conversations RETURNING;
 ALLOW INSERT (body), DELETE ON app.memories RETURNING;
 ALLOW INSERT (name, body), DELETE ON app.notes;

@@ -11,8 +11,8 @@ ALLOW STATEMENT IF NOT EXISTS "default".auto_daily_usage_148083c62094 AS
   $$SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas
   WHERE table_name = 'prompts' AND period = 'day'$$;
 
-ALLOW STATEMENT IF NOT EXISTS "default".auto_exchanges_4fade2cc2f7e AS
-  $$SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86400) AS link,
+ALLOW STATEMENT IF NOT EXISTS "default".auto_exchanges_4299e75420ff AS
+  $$SELECT p.id, p.position, p.parent, p.parts, FILE_URL(p.image, 86400) AS link,
     r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error
   FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position$$;
 

@@ -1,24 +1,16 @@
 // The connection to the database, and the users' daily budgets.
+import type { Sql } from '@kalamdb/ai/worker';
 import { Auth } from '@kalamdb/client';
 import { createConsumerClient } from '@kalamdb/consumer';
-import { BACKEND_USER } from '../web/src/parts';
 
 const { KALAMDB_URL, KALAMDB_USER, KALAMDB_PASSWORD } = process.env;
 if (!KALAMDB_URL || !KALAMDB_USER || !KALAMDB_PASSWORD) {
   throw new Error('set KALAMDB_URL, KALAMDB_USER and KALAMDB_PASSWORD');
 }
-if (KALAMDB_USER !== BACKEND_USER) {
-  throw new Error(
-    `KALAMDB_USER must be "${BACKEND_USER}" for Undo to work, or change BACKEND_USER in web/src/parts.ts`,
-  );
-}
-const DAILY_TOKENS = Number(process.env.DAILY_TOKENS || 1_000_000);
+export const DAILY_TOKENS = Number(process.env.DAILY_TOKENS || 1_000_000);
 
 export const url = KALAMDB_URL;
 export const db = createConsumerClient({ url, auth: Auth.basic(KALAMDB_USER, KALAMDB_PASSWORD) });
-
-/** Runs a statement as one user. */
-export type Sql = <T extends object>(text: TemplateStringsArray, ...values: unknown[]) => Promise<T[]>;
 
 /** Reserves the cost of a paid call. Returns the day that was charged, or null if the user's budget is too low. */
 export async function charge(sql: Sql, tokens: number): Promise<string | null> {

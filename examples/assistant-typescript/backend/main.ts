@@ -1,10 +1,13 @@
 // The backend: workers that write replies and index notes, and a route that searches memories.
 import { createServer, type IncomingMessage } from 'node:http';
+import { runAssistant } from '@kalamdb/ai/worker';
 import { Auth, createClient, KalamError } from '@kalamdb/client';
 import { runConsumer } from '@kalamdb/consumer';
-import type { AppNotes, AppSteps } from '../web/src/kalam';
-import { db, url } from './database';
-import { runStep } from './protocol';
+import type { AppNotes } from '../web/src/kalam';
+import { DAILY_TOKENS, db, url } from './database';
+import { INSTRUCTIONS, withContext } from './prompt';
+import { configuredModel } from './provider';
+import { scriptedModel } from './scripted';
 import { index, searchMemories } from './search';
 import { tools } from './tools';
 
@@ -50,22 +53,24 @@ process.once('SIGTERM', () => {
   shutdown.abort();
   setTimeout(() => process.exit(), 30_000);
 });
-const common = { client: db, name: 'backend', start: 'earliest', stopSignal: shutdown.signal } as const;
 Promise.all([
-  runConsumer<AppSteps>({
-    ...common,
-    topic: 'app.work',
-    groupId: 'replies',
-    concurrency: 20,
-    retry: { maxAttempts: 1 },
-    orderBy: ({ user, offset }) => `${user}/${offset % 2}`, // A user occupies at most two of the handlers.
-    onChange: (job, change) => runStep(job, change, tools).catch(ignoreDeletedAccount),
+  runAssistant({
+    client: db,
+    model: configuredModel ?? scriptedModel,
+    instructions: INSTRUCTIONS,
+    withContext,
+    tools,
+    dailyTokens: DAILY_TOKENS,
+    stopSignal: shutdown.signal,
   }),
   runConsumer<Pick<AppNotes, 'id'>>({
-    ...common,
+    client: db,
+    name: 'backend',
     topic: 'app.unindexed',
     groupId: 'passages',
+    start: 'earliest',
     concurrency: 4,
+    stopSignal: shutdown.signal,
     onChange: (job, change) => index(job, change).catch(ignoreDeletedAccount),
   }),
 ]).then(() => process.exit());

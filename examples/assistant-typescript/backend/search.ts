@@ -1,9 +1,10 @@
 // Indexes notes, and searches notes and memories.
+import type { Sql } from '@kalamdb/ai/worker';
 import type { Client } from '@kalamdb/client';
 import type { Change, RunContext } from '@kalamdb/consumer';
 import { embedMany } from 'ai';
 import type { AppMemories, AppNotes, AppSearchNotesRow } from '../web/src/kalam';
-import { charge, type Sql } from './database';
+import { charge } from './database';
 import { provider } from './provider';
 import { SEARCH_MEMORIES } from './queries';
 

@@ -1,7 +1,7 @@
-// The assistant's tools. To add one, add an entry. `Tool` in protocol.ts describes the options.
+// The assistant's tools. To add one, add an entry. The type `Tool` describes the options.
 // A tool has the backend's rights in the user's rows, so never let it run SQL that the model wrote.
+import { type Tools, tool } from '@kalamdb/ai/worker';
 import { z } from 'zod';
-import { type Tools, tool } from './protocol';
 import { searchNotes } from './search';
 
 export const tools: Tools = {

@@ -2,10 +2,11 @@
 // must name the room of the question.
 import { createServer } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { explainModelError } from '@kalamdb/ai/worker';
 import { Auth, type Change, createConsumerClient, type RunContext, runConsumer } from '@kalamdb/consumer';
 import { streamText } from 'ai';
 import type { TeamMessages } from '../web/src/kalam';
-import { configuredModel, explain, INCOMPLETE, isComplete } from './provider';
+import { configuredModel } from './provider';
 
 const INSTRUCTIONS = 'You are the assistant in a team chat. Reply to the last message concisely, in plain text.';
 const MAX_WAITING = 3; // questions of one user
@@ -54,12 +55,12 @@ async function generate({ id, room }: TeamMessages): Promise<string> {
         sending ??= sendDrafts();
       } else if (event.type === 'error') {
         throw event.error;
-      } else if (event.type === 'finish' && !isComplete(event.finishReason)) {
-        return INCOMPLETE;
+      } else if (event.type === 'finish' && ['length', 'content-filter', 'error'].includes(event.finishReason)) {
+        return 'The model stopped before the end of its reply.';
       }
     }
   } catch (error) {
-    return explain(error);
+    return explainModelError(error);
   } finally {
     isDone = true;
     await sending; // The page would show a draft that is newer than the reply.

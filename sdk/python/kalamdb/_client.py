@@ -162,12 +162,15 @@ class AsyncKalam(AsyncSession):
 
         def register(handler: Handler[Model]) -> Handler[Model]:
             reject_generator(handler)
-            if self._is_running:
-                raise RuntimeError("workers must be registered before run()")
-            self._workers.append(lambda: Worker(self._login, topic, group, model, handler, options))
+            self._register(lambda: Worker(self._login, topic, group, model, handler, options))
             return handler
 
         return register
+
+    def _register(self, create: Callable[[], Worker[Any]]) -> None:
+        if self._is_running:
+            raise RuntimeError("workers must be registered before run()")
+        self._workers.append(create)
 
     async def run(self, *, grace: float = 30, signals: bool = True) -> None:
         """Runs the registered workers until `stop`, or with `signals` also until SIGTERM or SIGINT.

@@ -199,6 +199,8 @@ class Worker(Generic[Model]):
         self.login = login
         self.group = group
         self.model = model
+        self.check: Callable[[], Awaitable[None]] | None = None
+        """Runs before the first request, and like it ends the worker if it raises a permanent error."""
         self.ack_sql = f"ACK {'.'.join(map(quote, topic.split('.')))} GROUP $1 CONSUMER '{name}'"
         self._member = {"topic_id": topic, "group_id": group, "consumer_id": name}
         self._handler = handler
@@ -265,6 +267,8 @@ class Worker(Generic[Model]):
                 await self._progress.wait()
                 continue
             try:
+                if self.check and not has_worked:
+                    await self.check()
                 wait = _POLL_SECONDS if has_worked else 0
                 batch = await self._post("consume", start=self._start, limit=wanted, timeout_seconds=wait)
             except Exception as error:  # The application's token function can raise anything.

@@ -1,16 +1,16 @@
-// Runs a backend of the assistant templates, and the page's chat class, against a server in the mode `listed`.
+// Runs a backend of the assistant templates, and the chat of their page, against a server in the mode `listed`.
 import assert from 'node:assert/strict';
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { appendFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
-import type { Client } from '@kalamdb/client';
-import { openAsyncStorage } from '@kalamdb/client/offline';
+import { type Call, createChat, isCall, type Part } from '@kalamdb/ai';
+import { Auth, createClient } from '@kalamdb/client';
+import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { build } from 'esbuild';
-import { type Call, isCall, type Part } from '../../../examples/assistant-python/web/src/parts.js';
+import * as queries from '../../../examples/assistant-python/web/src/queries.js';
 import { eventually } from '../../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../../../tests/it/lib/server.js';
 import { blocks } from './documents.js';
@@ -33,8 +33,8 @@ tools.notify = tool({ description: 'Notifies', inputSchema: z.object({}), extern
   const body = JSON.stringify({ model: key });
   return (await fetch(process.env.OPENAI_BASE_URL + '/chat/completions', { method: 'POST', body })).text();
 } });
-import { type Context, ToolError } from './protocol';
-async function act({ how }: { how: string }, { sql }: Context) {
+import { type ToolContext, ToolError } from '@kalamdb/ai/worker';
+async function act({ how }: { how: string }, { sql, conversation }: ToolContext) {
   if (how.includes('insert')) await sql\`INSERT INTO app.memories (body) VALUES ('Tea')\`;
   if (how.includes('hang')) await new Promise(() => {});
   if (how.includes('crash')) throw new Error('sk-secret');
@@ -42,6 +42,7 @@ async function act({ how }: { how: string }, { sql }: Context) {
   if (how.includes('mute')) throw new ToolError();
   if (how.includes('typo')) await sql\`SELECT * FROM app.missing\`;
   if (how.includes('busy') && !busy++) throw new KalamError('OVERLOADED', 'busy', { retryable: true });
+  if (how.includes('where')) return conversation;
   if (how.includes('record')) return [{ id: '393606664034455553', day: '2027-01-02', ratio: NaN }];
   return 'Fine';
 }
@@ -60,7 +61,7 @@ async def notify(context: Context) -> str:
 tools.append(Tool(notify, external=True))
 import asyncio, dataclasses, datetime, itertools
 from kalamdb import KalamError
-from protocol import ToolError
+from kalamdb.ai import ToolError
 busy = itertools.count()
 Record = dataclasses.make_dataclass("Record", ["id", "day", "ratio"])
 async def act(context: Context, how: str) -> object:
@@ -73,6 +74,7 @@ async def act(context: Context, how: str) -> object:
     if "mute" in how: raise ToolError()
     if "typo" in how: await context.db.sql("SELECT * FROM app.missing")
     if "busy" in how and not next(busy): raise KalamError("OVERLOADED", "busy", retryable=True)
+    if "where" in how: return context.conversation
     if "record" in how: return [Record(393606664034455553, datetime.date(2027, 1, 2), float("nan"))]
     return "Fine"
 for act.__name__, options in dict(read={"read_only": True}, write={}, send={"external": True}).items():
@@ -80,18 +82,6 @@ for act.__name__, options in dict(read={"read_only": True}, write={}, send={"ext
 act.__name__ = "show"
 tools.append(Tool(act, preview=act))`,
 };
-
-/** The members of KalamChat that the tests use. Its own types need the template's packages. */
-interface Chat {
-  id: string;
-  messages: { id: string; parts: Part[]; metadata: { status: string | null } }[];
-  error?: Error;
-  connect(): () => void;
-  sendMessage(message: { text: string; files?: File[] }): Promise<void>;
-  stop(): Promise<void>;
-  regenerate(): Promise<void>;
-  addToolApprovalResponse(response: { id: string; approved: boolean }): Promise<void>;
-}
 
 type Trap = { pattern: RegExp; when: 'before' | 'after'; caught(resume: () => void): void };
 
@@ -128,6 +118,8 @@ async function startProxy(server: Server) {
   };
 }
 
+export type Assistant = Awaited<ReturnType<typeof startAssistant>>;
+
 export async function startAssistant(language: keyof typeof TOOLS, serverEnv?: Record<string, string>) {
   const config = { 'security.user_statements': 'listed', 'durable_streams.max_user_streams': MAX_STREAMS };
   const server = await Server.start({ config, env: serverEnv });
@@ -141,35 +133,35 @@ export async function startAssistant(language: keyof typeof TOOLS, serverEnv?: R
   await server.createUser('backend', 'service');
   kalam('migrate');
   await server.root().all(blocks(TUTORIAL, 'sql'));
-  await server.root().ok("ALTER TABLE app.prompts SET (USER_WRITES = '100 per day')");
+  await server.root().ok("ALTER TABLE app.prompts SET (USER_WRITES = '1000 per day')");
 
-  const page = `export * from './web/src/chat'; export * from '@kalamdb/client'; export * from '@kalamdb/client/offline';`;
-  appendFileSync(join(dir, 'page.ts'), page);
-  await build({
-    absWorkingDir: dir,
-    entryPoints: { page: 'page.ts', ...(language === 'typescript' && { main: 'backend/main.ts' }) },
-    bundle: true,
-    platform: 'node',
-    tsconfig: join(root, 'tsconfig.json'),
-    nodePaths: [join(clients, 'assistant-web/node_modules')],
-    outdir: dir,
-    outExtension: { '.js': '.cjs' },
-  });
-  const { Auth, createClient, createQueue, KalamChat } = createRequire(join(dir, 'page.ts'))('./page.cjs');
+  if (language === 'typescript') {
+    await build({
+      absWorkingDir: dir,
+      entryPoints: ['backend/main.ts'],
+      bundle: true,
+      format: 'esm',
+      platform: 'node',
+      banner: { js: "const require = (await import('node:module')).createRequire(process.argv[1]);" },
+      tsconfig: join(root, 'tsconfig.json'),
+      nodePaths: [join(root, 'node_modules')],
+      outfile: 'main.mjs',
+    });
+  }
 
   let worker: ChildProcess;
   let closed: Promise<unknown>;
-  function spawnWorker(user: string, stderr: 2 | 'pipe') {
+  function spawnWorker(user: string, stderr: 2 | 'pipe', modelUrl = model.url) {
     const [program, ...args] =
       language === 'python'
         ? [join(clients, 'python-sdk/bin/python'), '-m', 'uvicorn', '--app-dir', 'backend', 'main:app', '--port', '0']
-        : [process.execPath, 'main.cjs'];
+        : [process.execPath, 'main.mjs'];
     const login = { KALAMDB_URL: proxy.url, KALAMDB_USER: user, KALAMDB_PASSWORD: 'Long-Enough-7!' };
-    const settings = { OPENAI_BASE_URL: model.url, OPENAI_MODEL: 'small', BACKEND_PORT: '0', PYTHONPATH: sources };
+    const settings = { OPENAI_BASE_URL: modelUrl, OPENAI_MODEL: 'small', BACKEND_PORT: '0', PYTHONPATH: sources };
     return spawn(program, args, { cwd: dir, env: { ...login, ...settings }, stdio: ['ignore', 2, stderr] });
   }
-  function startWorker() {
-    worker = spawnWorker('backend', 2);
+  function startWorker(modelUrl?: string) {
+    worker = spawnWorker('backend', 2, modelUrl);
     closed = once(worker, 'close');
   }
   async function killWorker(signal: NodeJS.Signals = 'SIGKILL') {
@@ -189,28 +181,28 @@ export async function startAssistant(language: keyof typeof TOOLS, serverEnv?: R
 
     async function open(id: string = crypto.randomUUID()) {
       const storage = await openAsyncStorage(createItems(new Map()));
-      const client: Client = createClient({
+      const client = createClient({
         url: server.url,
         auth: Auth.jwt(token),
         storage,
         queue: hasQueue ? createQueue() : undefined,
       });
-      const chat: Chat = new KalamChat(client, server.url, id);
+      const chat = createChat(client, queries, { id });
       const leave = chat.connect();
       t.after(() => {
         leave();
         return client.disconnect();
       });
       const last = () => chat.messages.at(-1)!;
-      const calls = (): Call[] => last().parts.filter(isCall);
+      const calls = (): Call[] => (last().parts as Part[]).filter(isCall);
       const text = () =>
         last()
           .parts.map((part) => (part.type === 'text' ? part.text : ''))
           .join('');
       const shows = (status: string | null, expected = '') =>
-        until(() => assert.deepEqual([last().metadata.status, text()], [status, expected]));
+        until(() => assert.deepEqual([last().metadata!.status, text()], [status, expected]));
       async function ask(prompt: string, files?: File[]) {
-        await chat.sendMessage({ text: prompt, files });
+        await chat.sendMessage({ text: prompt, files: files as unknown as FileList });
         return await model.next();
       }
       async function decide(approved: boolean) {

@@ -6,26 +6,27 @@ import type { AddressInfo } from 'node:net';
 import { json } from 'node:stream/consumers';
 import { eventually } from '../../../tests/it/lib/random.js';
 
+export interface WireMessage {
+  role: string;
+  content?: string | { text?: string }[] | null;
+  reasoning_content?: string;
+  tool_call_id?: string;
+  tool_calls?: { id: string; function: { name: string; arguments: string }; extra_content?: object }[];
+}
+
+export const textOf = ({ content }: WireMessage) =>
+  Array.isArray(content) ? content.map(({ text }) => text).join('\n') : (content ?? '');
+
 /** A request for a streamed chat completion, which stays open until the test ends it. */
-class Completion {
+export class Completion {
   constructor(
-    readonly body: {
-      model: string;
-      messages: {
-        role: string;
-        content: string | { text?: string }[] | null;
-        tool_calls?: { extra_content?: object }[];
-      }[];
-      max_tokens?: number;
-    },
+    readonly body: { model: string; messages: WireMessage[]; max_tokens?: number },
     readonly response: ServerResponse,
   ) {}
 
   /** Returns the text of each message with this role. */
   texts(role: string): string[] {
-    return this.body.messages
-      .filter((message) => message.role === role)
-      .map(({ content }) => (Array.isArray(content) ? content.map(({ text }) => text).join('\n') : (content ?? '')));
+    return this.body.messages.filter((message) => message.role === role).map(textOf);
   }
 
   private send(delta: object, finish_reason: string | null): void {
@@ -40,8 +41,12 @@ class Completion {
     this.send({ content }, null);
   }
 
-  end(content: string): void {
-    this.send({ content }, 'stop');
+  think(reasoning_content: string): void {
+    this.send({ reasoning_content }, null);
+  }
+
+  end(content: string, reason = 'stop'): void {
+    this.send({ content }, reason);
   }
 
   /** Ends the response with calls of tools. Every response reuses the same ids, as some models do. */
@@ -56,8 +61,9 @@ class Completion {
     this.send({ tool_calls }, 'tool_calls');
   }
 
-  fail(status: number, message: string): void {
-    this.response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify({ error: { message } }));
+  fail(status: number, message: string, headers = {}): void {
+    this.response.writeHead(status, { 'content-type': 'application/json', ...headers });
+    this.response.end(JSON.stringify({ error: { message } }));
   }
 }
 

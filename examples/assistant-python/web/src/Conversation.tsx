@@ -1,26 +1,20 @@
 // A conversation and its composer, on `useChat` of the AI SDK.
 import { useChat } from '@ai-sdk/react';
+import { createChat, hasEffects, type Message, type Part } from '@kalamdb/ai';
 import { useRefusedWrites } from '@kalamdb/react';
 import { ArrowUp, ImagePlus, Play, RotateCcw, Square, X } from 'lucide-react';
 import { type KeyboardEvent, useEffect, useRef, useState, useSyncExternalStore } from 'react';
-import { KalamChat, type Message } from './chat';
-import { client, findRefused, queue, showInForm, url } from './client';
+import { client, findRefused, queue, showInForm } from './client';
 import { Logo } from './icons';
-import { isCall, mayHaveRun, type Part } from './parts';
+import { CHANGE, EXCHANGES, EXPIRE, UNDO } from './queries';
 import { Reply } from './Reply';
 import { Alert, useAction } from './ui';
 
 const SUGGESTIONS = ['Plan a weekend in Lisbon', 'Explain database indexes', 'What do you know about me?'];
 const MAX_IMAGE_BYTES = 5_000_000;
 
-/** Returns true if regenerating the reply could repeat a write or an external effect. */
-const hasEffects = ({ parts }: Message) =>
-  (parts as Part[])
-    .filter(isCall)
-    .some((call) => !call.readOnly && (call.state === 'output-available' || mayHaveRun(call)));
-
 export function Conversation({ id }: { id: string }) {
-  const [chat] = useState(() => new KalamChat(client, url, id));
+  const [chat] = useState(() => createChat(client, { EXCHANGES, EXPIRE, CHANGE, UNDO }, { id }));
   useEffect(() => chat.connect(), [chat]);
   const { messages, status, sendMessage, stop, regenerate } = useChat({ chat });
   const connection = useSyncExternalStore(chat.watch.subscribe, chat.watch.getSnapshot);
@@ -35,6 +29,7 @@ export function Conversation({ id }: { id: string }) {
   const last = messages.at(-1);
   const isRunning = status === 'submitted' || status === 'streaming';
   const isInterrupted = ['stopped', 'failed'].includes(last?.metadata?.status ?? '');
+  const hasWritten = hasEffects((last?.parts ?? []) as Part[]);
   const isTooLarge = image !== undefined && image.size > MAX_IMAGE_BYTES;
   const canSend = text.trim() !== '' && !isRunning && !isTooLarge;
 
@@ -96,13 +91,13 @@ export function Conversation({ id }: { id: string }) {
                 <Reply key={one.id} chat={chat} message={one} />
               ),
             )}
-            {last && isInterrupted && hasEffects(last) && (
+            {last && isInterrupted && hasWritten && (
               <button className="retry" disabled={busy} onClick={() => send('Continue')}>
                 <Play />
                 Continue
               </button>
             )}
-            {last && (isInterrupted || last.metadata?.status === 'done') && !hasEffects(last) && (
+            {last && (isInterrupted || last.metadata?.status === 'done') && !hasWritten && (
               <button className="retry" disabled={busy} onClick={() => run(() => regenerate().catch(showInForm))}>
                 <RotateCcw />
                 Try again

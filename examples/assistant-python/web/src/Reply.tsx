@@ -1,13 +1,20 @@
 // A reply, with its tool calls. A manipulated model can write anything, so its output is untrusted.
-import type { RowOf } from '@kalamdb/client';
+import {
+  type Call,
+  type Change,
+  isCall,
+  type KalamChat,
+  type Message,
+  mayHaveRun,
+  nameOf,
+  type Part,
+  reveal,
+} from '@kalamdb/ai';
 import { Wrench } from 'lucide-react';
 import { type ComponentProps, memo, useCallback, useEffect, useState } from 'react';
 import Markdown from 'react-markdown';
 import remarkGfm from 'remark-gfm';
-import type { KalamChat, Message } from './chat';
-import { client, showInForm } from './client';
-import { BACKEND_USER, type Call, isCall, mayHaveRun, nameOf, type Part } from './parts';
-import { CHANGE, UNDO } from './queries';
+import { showInForm } from './client';
 import { Alert, useAction } from './ui';
 
 export const Reply = memo(({ chat, message }: { chat: KalamChat; message: Message }) => {
@@ -18,7 +25,7 @@ export const Reply = memo(({ chat, message }: { chat: KalamChat; message: Messag
         {(message.parts as Part[]).map((part, i) => {
           const id = `${message.id}/${i}`;
           return isCall(part) ? (
-            <ToolCall key={id} id={id} chat={chat} call={part} status={status} />
+            <ToolCall key={id} chat={chat} message={message} index={i} />
           ) : (
             part.type === 'text' && <Text key={id} text={part.text} />
           );
@@ -56,9 +63,6 @@ function Link({ href = '', children }: ComponentProps<'a'>) {
   );
 }
 
-/** Escapes invisible characters, which could hide or reorder a part of what the user approves. */
-const reveal = (text: string) => text.replace(/\p{Cf}/gu, (one) => `\\u{${one.codePointAt(0)!.toString(16)}}`);
-
 function describe(call: Call, status: string | null): string {
   if (call.state === 'output-available') {
     return 'Done';
@@ -78,7 +82,12 @@ function describe(call: Call, status: string | null): string {
   return mayHaveRun(call) ? 'May have run' : 'Canceled';
 }
 
-function ToolCall({ id, chat, call, status }: { id: string; chat: KalamChat; call: Call; status: string | null }) {
+/** Identifies a call by its position in the parts of a message. */
+type CallProps = { chat: KalamChat; message: Message; index: number };
+
+function ToolCall({ chat, message, index }: CallProps) {
+  const call = message.parts[index] as Call;
+  const { status } = message.metadata!;
   const { run, busy, error } = useAction();
   const isWaiting = status === 'waiting' && call.state === 'approval-requested';
   const respond = async (approved: boolean) => chat.addToolApprovalResponse({ id: call.approval!.id, approved });
@@ -105,7 +114,7 @@ function ToolCall({ id, chat, call, status }: { id: string; chat: KalamChat; cal
             <summary>Result</summary>
             <pre>{JSON.stringify(call.output, null, 2)}</pre>
           </details>
-          {!call.readOnly && <Undo reason={`assistant:${id}`} />}
+          {!call.readOnly && <Undo chat={chat} message={message} index={index} />}
         </>
       )}
       {isWaiting && (
@@ -124,13 +133,10 @@ function ToolCall({ id, chat, call, status }: { id: string; chat: KalamChat; cal
 }
 
 /** Offers to undo a call's writes while their history lasts. System tables are not live, so it reloads on focus. */
-function Undo({ reason }: { reason: string }) {
-  const [change, setChange] = useState<RowOf<typeof CHANGE>>();
+function Undo({ chat, message: { id }, index }: CallProps) {
+  const [change, setChange] = useState<Change>();
   const { run, busy, error } = useAction();
-  const load = useCallback(
-    () => client.sql(CHANGE, [BACKEND_USER, reason]).then(([row]) => setChange(row), console.warn),
-    [reason],
-  );
+  const load = useCallback(() => chat.findChange(id, index).then(setChange, console.warn), [chat, id, index]);
   useEffect(() => {
     load();
     addEventListener('focus', load);
@@ -138,9 +144,8 @@ function Undo({ reason }: { reason: string }) {
   }, [load]);
 
   async function undo() {
-    const rows = await client.sql(UNDO, [change!.change_id]);
+    const skipped = await chat.undo(change!);
     await load();
-    const skipped = rows.filter((row) => row.outcome === 'skipped');
     if (skipped.length > 0) {
       const details = skipped.map((row) => `${row.table_name} ${JSON.stringify(row.key)} (${row.detail})`);
       throw new Error(`These rows were skipped: ${details.join(', ')}`);

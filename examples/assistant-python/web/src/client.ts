@@ -11,7 +11,7 @@ config({ jitless: true });
  * The page connects directly to the database, as the user who is logged in. `kalam dev` sets KALAMDB_URL. In production,
  * the database has the page's own origin, because deploy/Caddyfile forwards its paths.
  */
-export const url = import.meta.env.KALAMDB_URL || location.origin;
+const url = import.meta.env.KALAMDB_URL || location.origin;
 
 /** Stores each write on the device until the server has committed it. It retains rejected writes too. */
 export const queue = createQueue();

@@ -3,11 +3,11 @@
 
 export const CONVERSATIONS = 'SELECT * FROM app.conversations ORDER BY updated_at DESC';
 
-export const EXCHANGES = `SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86400) AS link,
+// The chat of @kalamdb/ai needs the next four queries.
+export const EXCHANGES = `SELECT p.id, p.position, p.parent, p.parts, FILE_URL(p.image, 86400) AS link,
     r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error
   FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position`;
 export const EXPIRE = 'SELECT app.expire($1)';
-
 export const CHANGE = 'SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2';
 export const UNDO = 'UNDO $1';
 

@@ -53,6 +53,8 @@ export interface AppPrompts {
   conversation: string;
   parts: unknown;
   image: FileRef | null;
+  parent: string | null;
+  edit_of: string | null;
 }
 export interface AppPromptsNew {
   id: string;
@@ -60,6 +62,8 @@ export interface AppPromptsNew {
   conversation: string;
   parts: unknown;
   image?: FileRef | Blob | null;
+  parent?: string | null;
+  edit_of?: string | null;
 }
 
 export interface AppReplies {
@@ -125,7 +129,7 @@ export interface Schema {
   } };
   'app.passages': { row: AppPassages; new: AppPassagesNew; allowed: object };
   'app.prompts': { row: AppPrompts; new: AppPromptsNew; allowed: {
-    INSERT: 'id' | 'conversation' | 'parts' | 'image';
+    INSERT: 'id' | 'conversation' | 'parts' | 'image' | 'parent' | 'edit_of';
     RETURNING: 'INSERT';
   } };
   'app.replies': { row: AppReplies; new: AppRepliesNew; allowed: object };
@@ -157,7 +161,7 @@ declare global {
       | 'SELECT app.expire($1)'
       | 'SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2'
       | 'SELECT n.id, n.name, count(p.id)::int AS passages, count(p.model)::int AS vectors\n  FROM app.notes n LEFT JOIN app.passages p ON p.note = n.id GROUP BY n.id, n.name ORDER BY n.id DESC'
-      | 'SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86400) AS link,\n    r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error\n  FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position'
+      | 'SELECT p.id, p.position, p.parent, p.parts, FILE_URL(p.image, 86400) AS link,\n    r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error\n  FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position'
       | 'SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas\n  WHERE table_name = \'prompts\' AND period = \'day\''
       | 'UNDO $1';
     transactions: never;
@@ -224,11 +228,12 @@ export interface Queries {
       vectors: number;
     };
   };
-  'SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86400) AS link,\n    r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error\n  FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position': {
+  'SELECT p.id, p.position, p.parent, p.parts, FILE_URL(p.image, 86400) AS link,\n    r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error\n  FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position': {
     params: [string | null];
     row: {
       id: string;
       position: string;
+      parent: string | null;
       parts: unknown;
       link: string | null;
       reply: string | null;

@@ -1,0 +1,183 @@
+// Calls the model. A request that fails before any output is repeated, so the user never sees a text start again.
+import { setTimeout as sleep } from 'node:timers/promises';
+import { jsonSchema, type ModelMessage, streamText, type TextStreamPart, type ToolSet, type UIMessageChunk } from 'ai';
+import { z } from 'zod';
+import { isCall, type Part, type Reasoning, type Text } from '../parts.js';
+import { explainModelError, isTransient, isUncharged, mayBeTooLarge, retryAfterMs } from './failures.js';
+import type { Assistant } from './options.js';
+import { findTool, type Tools } from './tools.js';
+
+const TIMEOUT_MS = 120_000;
+const RETRY_DELAYS_MS = [500, 1000, 2000];
+const INCOMPLETE = 'The model stopped before the end of its reply.';
+const TIMED_OUT = 'The model did not finish its reply in time.';
+
+export interface Request {
+  /** The number of exchanges before the current one. */
+  earlier: number;
+  /** Returns the input with only the newest `count` of the earlier exchanges. */
+  messages(count: number): Promise<ModelMessage[]>;
+  /** Adds a chunk to the page's preview. */
+  preview(chunk: UIMessageChunk): Promise<unknown>;
+  /** Aborts when the step is no longer current. */
+  signal: AbortSignal;
+}
+
+export interface Response {
+  /** The generated parts. They include calls only if there is no error. */
+  parts: Part[];
+  /** The tokens to charge. They are undefined if the provider may have charged an unknown number. */
+  tokens?: number;
+  /** The message for the user, unless the model has finished its response. */
+  error?: string;
+}
+
+/** The state of one request to the provider. */
+interface Attempt {
+  parts: Part[];
+  /** The texts and the reasoning by their type and the provider's id, until they end. */
+  open: Map<string, Text | Reasoning>;
+  hasOutput: boolean;
+  isFinished: boolean;
+  tokens?: number;
+  error?: unknown;
+}
+
+/** Describes the tools without `execute`, so that the library cannot run them. */
+export const declareTools = (tools: Tools): ToolSet =>
+  Object.fromEntries(
+    Object.entries(tools).map(([name, { description, inputSchema }]) => {
+      const schema: object = z.toJSONSchema(inputSchema, { io: 'input', target: 'draft-7' });
+      return [name, { description, inputSchema: jsonSchema(schema) }];
+    }),
+  );
+
+/** Returns the model's response, even if it has failed or was interrupted. All attempts share the timeout. */
+export async function generate(assistant: Assistant, request: Request): Promise<Response> {
+  const deadline = performance.now() + TIMEOUT_MS;
+  const timeout = AbortSignal.timeout(TIMEOUT_MS);
+  const signal = AbortSignal.any([request.signal, timeout]);
+  const delays = [...RETRY_DELAYS_MS];
+  let { earlier } = request;
+  let isFree = true;
+
+  /** Prepares the next attempt after an error. Returns false if there should be none. */
+  async function prepareRetry(error: unknown): Promise<boolean> {
+    if (mayBeTooLarge(error) && earlier > 0) {
+      earlier = Math.floor(earlier / 2);
+      return true;
+    }
+    if (!isTransient(error) || delays.length === 0) {
+      return false;
+    }
+    const delayMs = Math.max(delays.shift()!, retryAfterMs(error));
+    return performance.now() + delayMs < deadline && (await sleep(delayMs, true, { signal }).catch(() => false));
+  }
+
+  let last: Attempt;
+  do {
+    last = await attempt(assistant, await request.messages(earlier), { ...request, signal });
+    isFree &&= !last.hasOutput && isUncharged(last.error);
+  } while (!last.hasOutput && (await prepareRetry(last.error)) && !signal.aborted);
+
+  const parts = last.parts.filter((part) => !('text' in part) || part.text !== '' || part.providerMetadata);
+  const tokens = isFree ? 0 : last.tokens;
+  if (last.isFinished) {
+    return { parts, tokens };
+  }
+  const withoutCalls = parts.filter((part) => !isCall(part));
+  if (signal.aborted || last.error === undefined) {
+    return { parts: withoutCalls, tokens, error: timeout.aborted ? TIMED_OUT : INCOMPLETE };
+  }
+  return { parts: withoutCalls, tokens, error: explainModelError(last.error) };
+}
+
+/** Sends one request, and returns its state when it has ended or failed. */
+async function attempt(assistant: Assistant, messages: ModelMessage[], { preview, signal }: Request): Promise<Attempt> {
+  const { model, instructions, tools, maxOutputTokens, providerOptions } = assistant;
+  const state: Attempt = { parts: [], open: new Map(), hasOutput: false, isFinished: false };
+  const abandoned = new AbortController();
+  try {
+    const { stream } = streamText({
+      model,
+      instructions,
+      messages,
+      tools: declareTools(tools),
+      maxOutputTokens,
+      providerOptions,
+      maxRetries: 0, // The library would not report how each attempt failed.
+      abortSignal: AbortSignal.any([signal, abandoned.signal]),
+      onError() {}, // The stream has the error too.
+    });
+    for await (const event of stream) {
+      for (const chunk of receive(state, event, tools)) {
+        await preview(chunk);
+      }
+    }
+  } catch (error) {
+    state.error = error;
+    state.isFinished = false;
+    abandoned.abort();
+  }
+  return state;
+}
+
+/** Applies an event of the model's stream, and returns the chunks that preview it. Throws the error of an event. */
+function receive(state: Attempt, event: TextStreamPart<ToolSet>, tools: Tools): UIMessageChunk[] {
+  switch (event.type) {
+    case 'text-start':
+    case 'text-delta':
+    case 'text-end':
+      return receiveText(state, 'text', event);
+    case 'reasoning-start':
+    case 'reasoning-delta':
+    case 'reasoning-end':
+      return receiveText(state, 'reasoning', event);
+    case 'tool-input-start':
+      state.hasOutput = true;
+      return [];
+    case 'tool-call': {
+      const { toolName, toolCallId, input, providerMetadata: callProviderMetadata } = event;
+      const { external, readOnly } = findTool(tools, toolName) ?? {};
+      const fields = { toolCallId, input, callProviderMetadata, external, readOnly };
+      state.parts.push({ type: `tool-${toolName}`, state: 'input-available', ...fields });
+      state.hasOutput = true;
+      return [];
+    }
+    case 'finish':
+      state.tokens = event.totalUsage.totalTokens || undefined;
+      state.isFinished = !['length', 'content-filter', 'error'].includes(event.finishReason);
+      return [];
+    case 'error':
+      throw event.error;
+    default:
+      return [];
+  }
+}
+
+type TextEvent = Extract<TextStreamPart<ToolSet>, { type: `${'text' | 'reasoning'}-${'start' | 'delta' | 'end'}` }>;
+
+/** Adds an event to its text or reasoning. As in the library, the latest metadata replaces the earlier. */
+function receiveText(state: Attempt, type: 'text' | 'reasoning', event: TextEvent): UIMessageChunk[] {
+  const key = `${type}/${event.id}`;
+  let part = state.open.get(key);
+  if (!part) {
+    part = { type, text: '' } as Text | Reasoning;
+    state.parts.push(part);
+    state.open.set(key, part);
+  }
+  part.providerMetadata = event.providerMetadata ?? part.providerMetadata;
+  if (event.type.endsWith('-end')) {
+    state.open.delete(key);
+  }
+  if (!('text' in event) || event.text === '') {
+    return [];
+  }
+
+  // The preview of a part starts with its first text, so an attempt without output leaves no trace in it.
+  const id = String(state.parts.lastIndexOf(part));
+  const start: UIMessageChunk[] = part.text === '' ? [{ type: `${type}-start`, id }] : [];
+  part.text += event.text;
+  state.hasOutput = true;
+  return [...start, { type: `${type}-delta`, id, delta: event.text }];
+}

@@ -1,0 +1,145 @@
+// Converts stored exchanges to the model's input. `_input.py` of the Python module must produce equivalent messages.
+//
+// The model receives every prompt and every text that the page shows, in a form that the strictest providers accept:
+//
+// - Roles alternate, and a user's message never directly follows the result of a call.
+// - No message and no result is empty.
+// - Each call has a result, an id of its own, a valid name, and an object as its arguments.
+// - Reasoning and a provider's metadata return only for a response that the model has finished, because those of an
+//   interrupted one lack their signature, or name an item that the provider has not stored.
+import { convertToModelMessages, type ModelMessage, type UIMessage } from 'ai';
+import { type Call, isCall, isOpen, mayHaveRun, nameOf, type Part, parseParts, reasonOf } from '../parts.js';
+
+export const MAY_HAVE_RUN = 'The call has no result, but it may have run.';
+const NO_ANSWER = '[This reply ended without an answer.]';
+const EMPTY = '[empty]';
+
+/** A prompt with its reply, as they are stored. */
+export interface StoredExchange {
+  /** The id of the reply. */
+  id: string;
+  /** The text of the prompt. */
+  text: string;
+  /** The parts of the reply, as JSON. */
+  parts: string;
+  status: string;
+  step: number;
+  approved: boolean | null;
+}
+
+export interface InputOptions {
+  /** The texts that replace the current prompt's text. */
+  prompt: string[];
+  /** The reasons of the changes that the user has undone. */
+  undone: ReadonlySet<string>;
+}
+
+/** Returns the newest exchanges whose stored size is at most `maxBytes`, and always the last one. */
+export function newestWithin(exchanges: StoredExchange[], maxBytes: number): StoredExchange[] {
+  let bytes = 0;
+  const tooOld = exchanges.findLastIndex(({ text, parts }) => {
+    bytes += Buffer.byteLength(text) + Buffer.byteLength(parts);
+    return bytes > maxBytes;
+  });
+  return exchanges.slice(Math.min(tooOld + 1, exchanges.length - 1));
+}
+
+/** Returns the model's input for a branch of a conversation, oldest first. Its last exchange is the current one. */
+export async function toModelMessages(exchanges: StoredExchange[], options: InputOptions): Promise<ModelMessage[]> {
+  const uniqueId = createIds();
+  const messages: { role: string; parts: Part[] }[] = [];
+  for (const exchange of exchanges) {
+    const isCurrent = exchange === exchanges.at(-1);
+    const texts = (isCurrent ? options.prompt : [exchange.text]).filter((text) => !isBlank(text));
+    messages.push({ role: 'user', parts: (texts.length > 0 ? texts : [EMPTY]).map(textPart) });
+
+    const stored = parseParts(exchange.parts, exchange.approved).map((part, index) =>
+      isCall(part) ? report(part, uniqueId(part.toolCallId), options.undone.has(reasonOf(exchange.id, index))) : part,
+    );
+    const responses = splitResponses(stored)
+      .map((response) => cleanResponse(response, exchange.status === 'done'))
+      .filter((response) => response.length > 0);
+    const hasAnswer = responses.at(-1)?.every((part) => !isCall(part)) ?? false;
+    if (!isCurrent && !hasAnswer) {
+      responses.push([textPart(NO_ANSWER)]);
+    }
+    messages.push({
+      role: 'assistant',
+      parts: responses.flatMap((parts): Part[] => [{ type: 'step-start' }, ...parts]),
+    });
+  }
+  return await convertToModelMessages(messages as UIMessage[]);
+}
+
+const textPart = (text: string): Part => ({ type: 'text', text });
+
+/** Includes the characters that only Python treats as white space. */
+const isBlank = (text: string) => /^[\s\x1c-\x1f\x85]*$/.test(text);
+
+/** Returns the parts of each of the model's responses. Only the last response of a reply can lack a call. */
+function splitResponses(parts: Part[]): Part[][] {
+  const responses: Part[][] = [[]];
+  for (const part of parts) {
+    if (part.type === 'step-start') {
+      responses.push([]);
+    } else {
+      responses.at(-1)!.push(part);
+    }
+  }
+  return responses;
+}
+
+/** Returns the parts of a response that a provider accepts. Returns none if it has neither a text nor a call. */
+function cleanResponse(response: Part[], isReplyDone: boolean): Part[] {
+  const parts = response.filter((part) => part.type !== 'text' || !isBlank(part.text));
+  const texts = parts.filter((part) => part.type === 'text');
+  // Calls are stored only if the model has finished its response.
+  const isFinished = parts.some(isCall) || (isReplyDone && texts.length > 0);
+  return isFinished ? parts : texts.map(({ text }) => textPart(text));
+}
+
+/** Returns a function that keeps an id unless it is empty or was used before. Some models repeat their ids. */
+function createIds(): (id: string) => string {
+  const used = new Set(['']);
+  return (original) => {
+    let id = original;
+    for (let n = used.size; used.has(id); n++) {
+      id = `call${String(n).padStart(5, '0')}`; // Some providers accept only nine letters and digits.
+    }
+    used.add(id);
+    return id;
+  };
+}
+
+/** Returns a call as the model receives it, which is always with a result, and without its approval. */
+function report(call: Call, toolCallId: string, isUndone: boolean): Call {
+  const { input, callProviderMetadata } = call;
+  const name = nameOf(call).replace(/[^\w-]/gu, '_') || '_';
+  const isObject = typeof input === 'object' && input !== null && !Array.isArray(input);
+  return {
+    type: `tool-${name.slice(0, 64)}`,
+    toolCallId,
+    input: isObject ? input : { invalid_arguments: input ?? null },
+    callProviderMetadata,
+    ...resultOf(call, isUndone),
+  };
+}
+
+function resultOf(call: Call, isUndone: boolean): Pick<Call, 'state' | 'output' | 'errorText'> {
+  const withoutOutput = (text: string) => ({ state: 'output-error', errorText: isBlank(text) ? EMPTY : text }) as const;
+  if (call.approval?.approved === false) {
+    return withoutOutput('The user denied this call.');
+  }
+  if (isOpen(call)) {
+    return withoutOutput(mayHaveRun(call) ? MAY_HAVE_RUN : 'The call was canceled.');
+  }
+  if (call.state !== 'output-available') {
+    return withoutOutput(call.errorText ?? '');
+  }
+
+  const { state, output = null } = call;
+  if (isUndone) {
+    return { state, output: { result: output, note: 'The user has undone this call.' } };
+  }
+  return { state, output: typeof output === 'string' && isBlank(output) ? EMPTY : output };
+}

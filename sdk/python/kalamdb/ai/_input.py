@@ -1,0 +1,141 @@
+"""Converts stored exchanges to the model's input.
+
+`input.ts` of @kalamdb/ai states the rules, and must produce equivalent messages.
+"""
+
+import re
+from collections.abc import Container, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import pydantic_ai as ai
+
+from ._parts import METADATA, Part, is_call, is_open, name_of, parse_parts, reason_of, to_json
+
+MAY_HAVE_RUN = "The call has no result, but it may have run."
+_NO_ANSWER = "[This reply ended without an answer.]"
+_EMPTY = "[empty]"
+_BLANK = re.compile(r"[\s\ufeff]*")  # includes the character that only JavaScript treats as white space
+
+
+@dataclass
+class StoredExchange:
+    """A prompt with its reply."""
+
+    id: int
+    """The id of the reply."""
+    text: str
+    """The text of the prompt."""
+    parts: str
+    """The parts of the reply, as JSON."""
+    status: str
+    step: int
+    approved: bool | None
+
+
+def newest_within(exchanges: list[StoredExchange], max_bytes: int) -> list[StoredExchange]:
+    """Returns the newest exchanges whose stored size is at most `max_bytes`, and always the last one."""
+    size = 0
+    for count, exchange in enumerate(reversed(exchanges)):
+        size += len(exchange.text.encode()) + len(exchange.parts.encode())
+        if size > max_bytes:
+            return exchanges[-max(count, 1) :]
+    return exchanges
+
+
+def to_model_messages(
+    exchanges: list[StoredExchange], prompt: Sequence[str | ai.BinaryContent], undone: Container[str]
+) -> list[ai.ModelMessage]:
+    """Returns the model's input for a branch of a conversation, oldest first. Its last exchange is the current one.
+
+    `prompt` replaces the current prompt's text, and `undone` has the reasons of the changes that the user has undone.
+    """
+    used_ids = {""}
+    messages: list[ai.ModelMessage] = []
+    for exchange in exchanges:
+        is_current = exchange is exchanges[-1]
+        content = [one for one in (prompt if is_current else [exchange.text]) if not _is_blank(one)] or [_EMPTY]
+        only_text = content[0] if len(content) == 1 and isinstance(content[0], str) else None
+        messages.append(ai.ModelRequest([ai.UserPromptPart(only_text or content)]))  # Some servers accept no lists.
+
+        parts = parse_parts(exchange.parts, exchange.approved)
+        for index, part in enumerate(parts):
+            if is_call(part):
+                part["toolCallId"] = _unique_id(part["toolCallId"], used_ids)
+                part["result"] = _result_of(part, reason_of(exchange.id, index) in undone)
+        for start, response in _split_responses(parts):
+            messages += _convert_response(start, response, exchange.status == "done")
+        if not is_current and not isinstance(messages[-1], ai.ModelResponse):
+            messages.append(ai.ModelResponse([ai.TextPart(_NO_ANSWER)]))
+    return messages
+
+
+def _is_blank(value: object) -> bool:
+    return isinstance(value, str) and _BLANK.fullmatch(value) is not None
+
+
+def _unique_id(original: str, used: set[str]) -> str:
+    """Keeps an id unless it is empty or was used before, and adds the result to `used`. Some models repeat ids."""
+    unique, n = original, len(used)
+    while unique in used:
+        unique, n = f"call{n:05}", n + 1  # Some providers accept only nine letters and digits.
+    used.add(unique)
+    return unique
+
+
+def _result_of(call: Part, is_undone: bool) -> str:
+    """Returns the result that the model receives for a call, even if the call has none."""
+    if call.get("approval", {}).get("approved") is False:
+        return "The user denied this call."
+    if is_open(call):
+        may_have_run = call.get("external") and call["state"] != "approval-requested"
+        return MAY_HAVE_RUN if may_have_run else "The call was canceled."
+
+    result = call.get("output") if call["state"] == "output-available" else call.get("errorText", "")
+    if is_undone and call["state"] == "output-available":
+        result = {"result": result, "note": "The user has undone this call."}
+    if _is_blank(result):
+        return _EMPTY
+    return result if isinstance(result, str) else to_json(result)
+
+
+def _split_responses(parts: list[Part]) -> list[tuple[Part, list[Part]]]:
+    """Returns each of the model's responses with its `step-start`. Only the last one of a reply can lack a call."""
+    responses: list[tuple[Part, list[Part]]] = [({}, [])]
+    for part in parts:
+        if part["type"] == "step-start":
+            responses.append((part, []))
+        else:
+            responses[-1][1].append(part)
+    return responses
+
+
+def _metadata(part: Part, key: str = "providerMetadata") -> dict[str, Any]:
+    return dict(part.get(key, {}).get(METADATA, {}))
+
+
+def _convert_response(start: Part, response: list[Part], is_reply_done: bool) -> list[ai.ModelMessage]:
+    """Returns a response, followed by the results of its calls. Returns nothing if it has neither a text nor a call."""
+    parts = [part for part in response if part["type"] != "text" or not _is_blank(part["text"])]
+    texts = [part["text"] for part in parts if part["type"] == "text"]
+    # Calls are stored only if the model has finished its response.
+    is_finished = any(map(is_call, parts)) or (is_reply_done and texts)
+    if not is_finished:
+        return [ai.ModelResponse([ai.TextPart(text) for text in texts])] if texts else []
+
+    generated: list[ai.ModelResponsePart] = []
+    results = []
+    for part in parts:
+        if part["type"] == "text":
+            generated.append(ai.TextPart(part["text"], **_metadata(part)))
+        elif part["type"] == "reasoning":
+            generated.append(ai.ThinkingPart(part["text"], **_metadata(part)))
+        else:
+            name = re.sub(r"[^a-zA-Z0-9_-]", "_", name_of(part))[:64] or "_"
+            value = part.get("input")
+            arguments = to_json(value if isinstance(value, dict) else {"invalid_arguments": value})
+            call_id = part["toolCallId"]
+            generated.append(ai.ToolCallPart(name, arguments, call_id, **_metadata(part, "callProviderMetadata")))
+            results.append(ai.ToolReturnPart(name, part["result"], call_id))
+    message = ai.ModelResponse(generated, **_metadata(start))
+    return [message, ai.ModelRequest(results)] if results else [message]

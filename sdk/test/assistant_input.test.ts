@@ -1,0 +1,222 @@
+// Tests the pure functions of @kalamdb/ai and kalamdb.ai: the model's input, the branches and the fields of an approval.
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { createOpenAICompatible } from '@ai-sdk/openai-compatible';
+import { type Call, fieldsOf, reveal } from '@kalamdb/ai';
+import { streamText } from 'ai';
+import { build } from 'esbuild';
+import { quick, type Random, seeded } from '../../tests/it/lib/random.js';
+import { makeTempDir } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
+import { branchOf } from '../ai/src/branches.js';
+import { type Part, parseParts, reasonOf } from '../ai/src/parts.js';
+import { newestWithin, type StoredExchange, toModelMessages } from '../ai/src/worker/input.js';
+import { assertStrict, exchangesOf, NO_ANSWER, type SentExchange } from './lib/assistant_rules.js';
+import { startModel, type WireMessage } from './lib/openai.js';
+import { python } from './lib/python.js';
+
+/** The values that the model must receive for a response. `results` has a pattern for each call. */
+type Expected = { text: string; reasoning: string; results: RegExp[] };
+
+interface History {
+  exchanges: StoredExchange[];
+  undone: string[];
+  maxBytes: number;
+  expected: Expected[][];
+}
+
+const BLANKS = ['', ' ', '\n\t', '\ufeff', '\x1f\x85'];
+const INPUTS = [{ query: 'tea' }, {}, { deep: [{ a: null }] }, '{"query": "te', '', ['tea'], 1, null, '{"a":1}'];
+const NAMES = ['search', 'add-memory', '', 'no such tool', 'outil.é𰻞', 'x'.repeat(70)];
+const IDS = ['call_0', 'call_0', 'call_1', '', 'call00003', 'functions.search:0'];
+const REASONING_METADATA = { pydantic_ai: { id: 'reasoning_content', provider_name: 'openai' } };
+const approval = (approved?: boolean) => ({ id: '1/1', approved });
+
+/** The states of a call, each with the result that the model must receive. */
+const FINISHED: [Partial<Call>, RegExp][] = [
+  [{ state: 'output-available', output: [{ id: '1' }] }, /^\[\{"id":"1"}]$/],
+  [{ state: 'output-available', output: 'Fine', approval: approval(true) }, /^"Fine"$/],
+  [{ state: 'output-available', output: null }, /^null$/],
+  [{ state: 'output-available', output: ' ' }, /empty/],
+  [{ state: 'output-error', errorText: 'The tool failed.' }, /failed/],
+  [{ state: 'output-error', errorText: '' }, /empty/],
+  [{ state: 'output-denied', approval: approval(false) }, /denied/],
+];
+const OPEN: [Partial<Call>, RegExp][] = [
+  [{ state: 'input-available' }, /canceled/],
+  [{ state: 'input-available', external: true }, /may have run/],
+  [{ state: 'approval-requested', approval: approval(), external: true }, /canceled/],
+];
+
+/** Generates a history in which each reply may have been interrupted at any step. */
+function generateHistory(random: Random): History {
+  const history: History = { exchanges: [], undone: [], maxBytes: random.pick([0, 500, 2000, 1e6, 1e6]), expected: [] };
+  let words = 0;
+  const word = () => `${random.pick(['w', 'é', '𰻞'])}${++words}`;
+
+  for (let remaining = random.int(8); remaining >= 0; remaining--) {
+    const id = String(100 - remaining);
+    const status = remaining === 0 ? 'running' : random.pick(['done', 'stopped', 'failed']);
+    const parts: Part[] = [];
+    const expected: Expected[] = [];
+
+    function addResponse(calls: [Partial<Call>, RegExp][], isFinished: boolean) {
+      const [reasoning, text] = [random.chance(0.5) ? word() : '', random.chance(0.6) ? word() : ''];
+      parts.push({ type: 'step-start' });
+      if (reasoning) {
+        parts.push({ type: 'reasoning', text: reasoning, providerMetadata: REASONING_METADATA });
+      }
+      if (text || random.chance(0.5)) {
+        parts.push({ type: 'text', text: text || random.pick(BLANKS) });
+      }
+      const results = calls.map(([state, result]) => {
+        const call = { type: `tool-${random.pick(NAMES)}`, toolCallId: random.pick(IDS), input: random.pick(INPUTS) };
+        parts.push({ ...call, ...state } as Call);
+        if (state.state !== 'output-available' || random.chance(0.8)) {
+          return result;
+        }
+        history.undone.push(reasonOf(id, parts.length - 1));
+        return /has undone/;
+      });
+      if (text || calls.length > 0) {
+        expected.push({ text, reasoning: isFinished ? reasoning : '', results });
+      }
+    }
+
+    for (let steps = random.int(3); steps > 0; steps--) {
+      addResponse(
+        Array.from({ length: 1 + random.int(3) }, () => random.pick(FINISHED)),
+        true,
+      );
+    }
+    const ending = status === 'done' ? 'text' : random.pick(['text', 'calls', 'nothing']);
+    if (status !== 'running' && ending !== 'nothing') {
+      const calls = ending === 'calls' ? [random.pick(FINISHED), random.pick(OPEN)] : [];
+      addResponse(calls, status === 'done' || ending === 'calls');
+    }
+
+    const text = random.chance(0.05) ? random.pick(BLANKS.slice(1)) : word();
+    history.exchanges.push({ id, text, parts: JSON.stringify(parts), status, step: 1, approved: null });
+    history.expected.push(expected);
+  }
+  return history;
+}
+
+/** Checks that a request has the newest exchanges that fit, each with all that is stored. Returns those exchanges. */
+function assertComplete(messages: WireMessage[], { exchanges, maxBytes, expected }: History): SentExchange[] {
+  assertStrict(messages);
+  const sent = exchangesOf(messages);
+  const omitted = exchanges.length - sent.length;
+  const sizeFrom = (start: number) =>
+    Buffer.byteLength(
+      exchanges
+        .slice(start)
+        .map(({ text, parts }) => text + parts)
+        .join(''),
+    );
+  assert.ok(sent.length === 1 || sizeFrom(omitted) <= maxBytes, 'the input fits');
+  assert.ok(omitted === 0 || sizeFrom(omitted - 1) > maxBytes, 'no exchange is omitted needlessly');
+
+  for (const [i, { prompt, responses }] of sent.entries()) {
+    const { text } = exchanges[omitted + i];
+    assert.equal(prompt, BLANKS.includes(text) ? '[empty]' : text);
+    const generated = responses.filter((response) => response.text !== NO_ANSWER);
+    assert.deepEqual(
+      generated.map((one) => [one.text, one.reasoning, one.calls.length]),
+      expected[omitted + i].map((one) => [one.text, one.reasoning, one.results.length]),
+    );
+    const results = expected[omitted + i].flatMap((one) => one.results);
+    for (const [j, { result }] of generated.flatMap(({ calls }) => calls).entries()) {
+      assert.match(JSON.stringify(result), results[j]);
+    }
+  }
+  return sent;
+}
+
+test('both languages give a strict provider the same complete input for generated histories', async (t) => {
+  const random = seeded('histories');
+  const histories = Array.from({ length: quick ? 100 : 500 }, () => generateHistory(random));
+  const endpoint = await startModel();
+  t.after(endpoint.stop);
+  const requests: WireMessage[][] = [];
+  endpoint.respond((call) => {
+    requests.push(call.body.messages);
+    call.end('Fine');
+  });
+
+  const model = createOpenAICompatible({ name: 'provider', baseURL: endpoint.url })('small');
+  for (const { exchanges, maxBytes, undone } of histories) {
+    const options = { prompt: [exchanges.at(-1)!.text], undone: new Set(undone) };
+    const messages = await toModelMessages(newestWithin(exchanges, maxBytes), options);
+    await streamText({ model, instructions: 'Help', messages }).text;
+  }
+  const fromTypeScript = requests.splice(0).map((messages, i) => assertComplete(messages, histories[i]));
+
+  const file = join(makeTempDir(), 'histories.json');
+  writeFileSync(file, JSON.stringify(histories));
+  await python([join(import.meta.dirname, 'assistant_input.py'), file, endpoint.url]);
+  assert.deepEqual([fromTypeScript.length, requests.length], [histories.length, histories.length]);
+  for (const [i, messages] of requests.entries()) {
+    assert.deepEqual(assertComplete(messages, histories[i]), fromTypeScript[i]);
+  }
+});
+
+test('a branch leads through the chosen prompt to its newest descendant', () => {
+  const parents = { a: null, b: 'a', c: 'b', B: 'a', A: null, d: 'c', e: 'B' };
+  const prompts = Object.entries(parents).map(([id, parent]) => ({ id, parent }));
+  const branch = (chosen?: string) => branchOf(prompts, chosen).reduce((ids, { id }) => ids + id, '');
+  assert.deepEqual([undefined, 'missing', 'a', 'b', 'd', 'A'].map(branch), ['aBe', 'aBe', 'aBe', 'abcd', 'abcd', 'A']);
+  assert.deepEqual(branchOf([]), []);
+});
+
+test('an approval reveals every default-ignorable character', () => {
+  for (let code = 0; code <= 0x10ffff; code++) {
+    const character = String.fromCodePoint(code);
+    if (/\p{Default_Ignorable_Code_Point}/u.test(character)) {
+      assert.equal(reveal(`a${character}`), `a\\u{${code.toString(16)}}`);
+    }
+  }
+  assert.equal(reveal('é 🧾\t\n\r\0'), 'é 🧾\t\n\\u{d}\\u{0}');
+});
+
+test('an approval has a field for each value of its input', () => {
+  const input = `{"to":[{"name":"Ann\\ufe0f"},null],"a.b":{},"__proto__":"x","n":0,"blank":"","list":[],"yes":"true",
+    "far":"a\\n\\n\\n\\nb","a":{"b":{"c":{"d":{"e":1}}}}}`;
+  assert.deepEqual(
+    fieldsOf(JSON.parse(input)).map(({ label, value }) => `${label}=${value}`),
+    [
+      'to[0].name=Ann\\u{fe0f}',
+      'to[1]=null',
+      '["a.b"]={}',
+      '__proto__=x',
+      'n=0',
+      'blank=""',
+      'list=[]',
+      'yes="true"',
+      'far="a\\n\\n\\n\\nb"',
+      'a.b.c.d={"e":1}',
+    ],
+  );
+  assert.deepEqual([{}, 'text'].map(fieldsOf), [[], [{ label: '', value: 'text' }]]);
+});
+
+test('the page does not round an integer in the input of a call', () => {
+  const [call] = parseParts('[{"type":"tool-x","input":[393606664034455553,1000000000000000,1.50]}]', null);
+  assert.deepEqual(call, { type: 'tool-x', input: ['393606664034455553', 1e15, 1.5] });
+});
+
+test("the page's entry point has no SQL, and none of the worker's code", async () => {
+  const entry = resolve(import.meta.dirname, '../ai/src/index.ts');
+  const options = { bundle: true, write: false, metafile: true, minifyWhitespace: true } as const;
+  const { metafile, outputFiles } = await build({
+    entryPoints: [entry],
+    external: ['@kalamdb/*', '@ai-sdk/*', 'ai'],
+    ...options,
+  });
+  assert.deepEqual(
+    Object.keys(metafile.inputs).filter((path) => /worker|consumer/.test(path)),
+    [],
+  );
+  assert.doesNotMatch(outputFiles[0].text, /\b(SELECT|INSERT|UPDATE|DELETE|UNDO) /);
+});

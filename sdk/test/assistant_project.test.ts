@@ -1,0 +1,200 @@
+// Tests the reference of @kalamdb/ai: its examples, its options, the types of its queries, and the upgrade from 0.1.
+import assert from 'node:assert/strict';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import type { TestContext } from 'node:test';
+import { createOpenAICompatible } from '@ai-sdk/openai-compatible';
+import { type ChatQueries, createChat } from '@kalamdb/ai';
+import { type AssistantOptions, runAssistant, tool } from '@kalamdb/ai/worker';
+import { Auth, createClient } from '@kalamdb/client';
+import { createConsumerClient } from '@kalamdb/consumer';
+import { z } from 'zod';
+import * as queries from '../../examples/assistant-python/web/src/queries.js';
+import { createProject } from '../../tests/it/lib/project.js';
+import { eventually } from '../../tests/it/lib/random.js';
+import { makeTempDir, Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
+import { blocks } from './lib/documents.js';
+import { startModel } from './lib/openai.js';
+import { python } from './lib/python.js';
+import { assertErrors, createTypedProject } from './lib/typed_project.js';
+
+const REFERENCE = 'docs/reference/sdk-ai.md';
+const root = resolve(import.meta.dirname, '../..');
+const read = (path: string) => readFileSync(join(root, path), 'utf8');
+const SCHEMA = read('examples/assistant-python/migrations/0001_start.sql');
+const until = <T>(check: () => T) => eventually(check, 60_000);
+
+async function start(t: TestContext, mode: string) {
+  const [server, model] = await Promise.all([
+    Server.start({ config: { 'security.user_statements': mode } }),
+    startModel(),
+  ]);
+  const stopped = new AbortController();
+  const cleanups: (() => unknown)[] = [];
+  t.after(async () => {
+    stopped.abort();
+    model.stop();
+    await Promise.all(cleanups.map((cleanup) => cleanup()));
+    await server.stop();
+  });
+
+  function runWorker(options: Partial<AssistantOptions> = {}) {
+    const auth = Auth.basic(options.account ?? 'backend', 'Long-Enough-7!');
+    const client = createConsumerClient({ url: server.url, auth });
+    const provider = createOpenAICompatible({ name: 'provider', baseURL: model.url });
+    const required = { client, model: provider('small'), instructions: 'Help', dailyTokens: 1e6 };
+    const running = runAssistant({ ...required, stopSignal: stopped.signal, ...options });
+    cleanups.push(() => running.catch(() => {}).then(() => client.disconnect()));
+    return running;
+  }
+  async function connect(user: string) {
+    const client = createClient({ url: server.url, auth: Auth.jwt((await server.createUser(user)).token) });
+    cleanups.push(() => client.disconnect());
+    return client;
+  }
+  return { server, model, runWorker, connect, env: { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() } };
+}
+
+test('the namespace, the account and the size of the history are options', async (t) => {
+  const { server, model, runWorker, connect } = await start(t, 'any');
+  const rename = (sql: string) => sql.replace(/\bapp\b/g, 'helper');
+  await server.root().all(rename(SCHEMA));
+  await server.createUser('robot', 'service');
+  await assert.rejects(runWorker({ account: 'robot' }), /namespace "app" does not fit the assistant/);
+  await assert.rejects(runWorker({ namespace: 'a; b' }), TypeError);
+
+  const names = { namespace: 'helper', account: 'robot' };
+  const remember = tool({
+    description: 'Remembers',
+    inputSchema: z.object({}),
+    needsApproval: false,
+    run: (_, { sql }) => sql`INSERT INTO helper.memories (body) VALUES ('Tea')`,
+  });
+  runWorker({ ...names, tools: { remember }, maxHistoryBytes: 1000 });
+  const client = await connect('ann');
+  const renamed = Object.fromEntries(Object.entries(queries).map(([name, text]) => [name, rename(text)]));
+  const chat = createChat(client, renamed as unknown as ChatQueries, { id: crypto.randomUUID(), ...names });
+  t.after(chat.connect());
+
+  await chat.sendMessage({ text: 'Remember' });
+  (await model.next()).callTools(['remember', {}]);
+  (await model.next()).end('x'.repeat(1000));
+  await until(() => assert.equal(chat.status, 'ready'));
+  await chat.undo((await chat.findChange(chat.messages[1].id, 1))!);
+  assert.deepEqual(await client.sql`SELECT body FROM helper.memories`, []);
+  await chat.sendMessage({ text: 'More' });
+  assert.deepEqual((await model.next()).texts('user'), ['More']);
+  await chat.stop();
+});
+
+test('an assistant of version 0.1 keeps its history and its open page after the upgrade', async (t) => {
+  const { server, model, runWorker, connect, env } = await start(t, 'listed');
+  const old = (name: string) => read(`sdk/test/generations/assistant/${name}`);
+  const p = createProject(t, {}, env);
+  await server.createUser('backend', 'service');
+  await p.run('kalam init && cp migrations/allowed.sql new.sql');
+  p.write('migrations/0001_start.sql', old('0001_start.sql'));
+  p.write('migrations/allowed.sql', old('allowed.sql'));
+  await p.run('kalam migrate');
+  await assert.rejects(runWorker(), /does not fit the assistant: .*parent/);
+
+  // These are the requests of the old page. Its users' ids are equal, and their conversations are interleaved.
+  const EXCHANGES = /\$\$(SELECT p\.id.*?)\$\$/s.exec(old('allowed.sql'))![1];
+  const [ann, bob] = [await connect('ann'), await connect('bob')];
+  const [first, second] = [crypto.randomUUID(), crypto.randomUUID()];
+  const page = (client: typeof ann, conversation: string) =>
+    client.watch(EXCHANGES, [conversation], { table: 'app.prompts' });
+  async function send(client: typeof ann, conversation: string, id: string) {
+    await page(client, conversation).insert({ id, conversation, parts: [{ type: 'text', text: id }] });
+    await client.call('app.stop', { prompt_id: id });
+  }
+  const open = page(ann, first);
+  t.after(open.subscribe(() => {}));
+  for (const [client, conversation, id] of [
+    [ann, first, 'c'],
+    [bob, first, 'b'],
+    [ann, second, 'x'],
+    [ann, first, 'b'],
+    [bob, first, 'c'],
+  ] as const) {
+    await send(client, conversation, id);
+  }
+
+  p.write('migrations/0002_branches.sql', blocks(REFERENCE, 'sql').trim());
+  await p.run('mv new.sql migrations/allowed.sql && kalam migrate && kalam migrate --check');
+  await send(ann, first, 'a');
+  await ann.call('app.regenerate', { prompt_id: 'a', new_id: 'again' });
+  const links = (user: string) =>
+    server.root().rows(`EXECUTE AS USER '${user}' (SELECT id, parent FROM app.prompts ORDER BY position)`);
+  assert.deepEqual(await links('ann'), [
+    ['c', null],
+    ['x', null],
+    ['b', 'c'],
+    ['again', 'b'],
+  ]);
+  assert.deepEqual(await links('bob'), [
+    ['b', null],
+    ['c', 'b'],
+  ]);
+
+  runWorker();
+  const call = await model.next();
+  assert.deepEqual(call.texts('user'), ['c', 'b', 'a']);
+  call.end('Done');
+  await until(() => assert.equal(open.getSnapshot().rows.at(-1)!.status, 'done'));
+
+  const chat = createChat(ann, queries, { id: first });
+  t.after(chat.connect());
+  await until(() => assert.equal(chat.messages.length, 6));
+  await chat.sendMessage({ text: 'B', messageId: 'b' });
+  assert.deepEqual((await model.next()).texts('user'), ['c', 'B']);
+  await chat.stop();
+});
+
+test('the reference has the definitions of the template', () => {
+  for (const [definition] of blocks(REFERENCE, 'sql').matchAll(
+    /(?<=(?:CREATE|REPLACE) FUNCTION )app\..*?END \$\$;/gs,
+  )) {
+    assert.ok(SCHEMA.includes(definition), definition);
+  }
+  assert.ok(read('examples/assistant-python/web/src/queries.ts').includes(blocks(REFERENCE, 'js').trim()));
+});
+
+test('the examples compile, and a chat rejects a query that is undeclared or lacks a column', {
+  tier: 'slow',
+}, async (t) => {
+  const { env } = await start(t, 'any');
+  const variants = {
+    EXTRA: queries.EXCHANGES.replace('p.parts,', 'p.parts, p.edit_of,'),
+    MISSING: queries.EXCHANGES.replace('p.parent, ', ''),
+    MISTYPED: queries.EXCHANGES.replace('r.step,', 'r.step::text AS step,'),
+  };
+  const declared = Object.entries(variants).map(([name, text]) => `export const ${name} = \`${text}\`;`);
+  const page = `${blocks(REFERENCE, 'ts')}
+import { createChat } from '@kalamdb/ai';
+import { createClient } from '@kalamdb/client';
+import type { Schema } from './kalam';
+import * as q from './queries';
+const client = createClient<Schema>({ url: '' });
+createChat(client, q, { id: '' });
+createChat(client, { ...q, EXCHANGES: q.EXTRA }, { id: '' });
+createChat(client, { ...q, EXCHANGES: q.MISSING }, { id: '' }); // must return the column parent
+createChat(client, { ...q, EXCHANGES: q.MISTYPED }, { id: '' }); // must return the column step
+createChat(client, { ...q, CHANGE: q.EXPIRE }, { id: '' }); // must return the column change_id
+createChat(client, { ...q, EXPIRE: 'SELECT 1' }, { id: '' }); // export the query as a constant
+`;
+  const files = {
+    'kalam.toml': '[types]\nts = "kalam.ts"\n[queries]\nallowed = ["queries.ts"]\n',
+    'migrations/1_start.sql': SCHEMA,
+    'queries.ts': blocks(REFERENCE, 'js') + declared.join('\n'),
+    'page.ts': page,
+  };
+  const p = createTypedProject(t, files, env);
+  await p.run(`ln -s ${root}/node_modules . && kalam migrate && kalam types --queries queries.ts -o kalam.ts`);
+  assertErrors(page, p.compile());
+
+  const example = join(makeTempDir(), 'example.py');
+  writeFileSync(example, blocks(REFERENCE, 'python'));
+  await python([example], { OPENAI_API_KEY: 'none' });
+});

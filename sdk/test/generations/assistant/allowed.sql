@@ -1,0 +1,33 @@
+-- Written by `kalam allow` from the source code; do not edit. Run that command after a merge conflict too.
+-- `kalam migrate` adds these entries after the migrations.
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_change_ce2914ac2091 AS
+  $$SELECT change_id, undone_by FROM system.changes WHERE actor = $1 AND reason = $2$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_daily_usage_148083c62094 AS
+  $$SELECT used_writes::int AS used, limit_writes::int AS allowed FROM system.quotas
+  WHERE table_name = 'prompts' AND period = 'day'$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_exchanges_4fade2cc2f7e AS
+  $$SELECT p.id, p.position, p.parts, FILE_URL(p.image, 86400) AS link,
+    r.id AS reply, r.parts::text AS reply_parts, r.status, r.step, r.approved, r.error
+  FROM app.prompts p LEFT JOIN app.replies r ON r.prompt = p.id WHERE p.conversation = $1 ORDER BY p.position$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_notes_5af85d9baa76 AS
+  $$SELECT n.id, n.name, count(p.id)::int AS passages, count(p.model)::int AS vectors
+  FROM app.notes n LEFT JOIN app.passages p ON p.note = n.id GROUP BY n.id, n.name ORDER BY n.id DESC$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_select_18ac53ed4676 AS
+  $$SELECT * FROM app.conversations ORDER BY updated_at DESC$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_select_79efd2ca9ee8 AS
+  $$SELECT * FROM app.memories ORDER BY id DESC$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_select_a32b604a21c1 AS
+  $$SELECT * FROM app.memories WHERE body @@ question_to_tsquery('english', $1) ORDER BY RANK() DESC LIMIT 20$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_select_da8c75dd35c9 AS
+  $$SELECT app.expire($1)$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_undo_ad27e7f4f7a3 AS
+  $$UNDO $1$$;

@@ -1,0 +1,361 @@
+// Tests what a real worker sends to the model: in branches, after failures, and in generated conversations.
+import assert from 'node:assert/strict';
+import type { TestContext } from 'node:test';
+import { isCall, type Part } from '@kalamdb/ai';
+import { freePort } from '../../../tests/it/lib/ports.js';
+import { eventually, quick, Random, seeded } from '../../../tests/it/lib/random.js';
+import { test } from '../../../tests/it/lib/test.js';
+import { assertStrict, exchangesOf, NO_ANSWER, type SentExchange, visiblePart } from './assistant_rules.js';
+import { type Assistant, until } from './assistant_template.js';
+import { type Completion, PIXEL } from './openai.js';
+
+type Language = 'typescript' | 'python';
+type User = Awaited<ReturnType<Assistant['createUser']>>;
+type Device = Awaited<ReturnType<User['open']>>;
+
+const PROMPTS_PER_CONVERSATION = 8;
+const SMALL_CONTEXT_BYTES = 1500;
+const firstSeed = seeded('generated conversations').seed;
+
+/** The requests of each language's generated conversations. Both use the same seeds. */
+export const transcripts: Record<Language, SentExchange[][]> = { typescript: [], python: [] };
+
+const promptsOf = ({ chat }: Device) => chat.messages.filter(({ role }) => role === 'user');
+const textsOf = (parts: Part[], type = 'text') =>
+  parts.flatMap((part) => (part.type === type && 'text' in part ? [part.text] : []));
+const shownPrompts = (device: Device) => promptsOf(device).flatMap(({ parts }) => textsOf(parts as Part[]));
+const hasStatus = (device: Device, status: string) => until(() => assert.equal(device.last().metadata!.status, status));
+
+/** Returns the exchanges that the page shows, in the form of `visiblePart`. */
+function shownExchanges(device: Device) {
+  const { messages } = device.chat;
+  return promptsOf(device).map((prompt) => {
+    const parts = messages[messages.indexOf(prompt) + 1].parts as Part[];
+    return { prompt: textsOf(prompt.parts as Part[])[0], texts: textsOf(parts), calls: parts.filter(isCall).length };
+  });
+}
+
+/** A user and a strict provider, who interrupt a conversation at random steps. */
+class Conversation {
+  readonly requests: SentExchange[][] = [];
+  /** The reasoning that preceded each response with calls, by the word in its first call's arguments. */
+  private readonly thoughts = new Map<string, string>();
+  private readonly contextBytes: number;
+  private words = 0;
+
+  constructor(
+    private readonly app: Assistant,
+    private readonly user: User,
+    private readonly random: Random,
+  ) {
+    this.contextBytes = random.chance(0.5) ? SMALL_CONTEXT_BYTES : Infinity;
+  }
+
+  async run(): Promise<void> {
+    for (let i = 0; i < PROMPTS_PER_CONVERSATION; i++) {
+      await this.send();
+      while (await this.runStep()) {}
+    }
+    await this.user.chat.stop();
+  }
+
+  private word = () => `w${++this.words}x`;
+
+  /** Starts a reply with a new prompt, possibly in another branch, with an edit, or by regenerating. */
+  private async send(): Promise<void> {
+    const { random, user } = this;
+    const { chat } = user;
+    const prompts = promptsOf(user);
+    const action =
+      prompts.length === 0 ? 'send' : random.pick(['send', 'send', 'send', 'switch', 'edit', 'regenerate']);
+    if (action === 'regenerate') {
+      return await chat.regenerate();
+    }
+    if (action === 'switch') {
+      chat.showVersion(random.pick(prompts.flatMap(({ id }) => chat.versionsOf(id))));
+    }
+    await chat.sendMessage({ text: this.word(), messageId: action === 'edit' ? random.pick(prompts).id : undefined });
+  }
+
+  /** Returns the next request that fits the context, after checking it and each larger one. */
+  private async nextRequest(): Promise<Completion> {
+    for (let isWhole = true; ; isWhole = false) {
+      const call = await this.app.model.next();
+      assertStrict(call.body.messages);
+      const sent = exchangesOf(call.body.messages);
+      this.requests.push(sent);
+
+      await eventually(() => {
+        assert.equal(this.user.last().metadata!.status, 'running');
+        assert.deepEqual(sent.map(visiblePart), shownExchanges(this.user).slice(isWhole ? 0 : -sent.length));
+      }, 30_000);
+      for (const { calls, reasoning } of sent.flatMap(({ responses }) => responses)) {
+        const word = /w\d+x/.exec(JSON.stringify(calls[0]?.input ?? null))?.[0];
+        assert.equal(reasoning, word ? this.thoughts.get(word) : reasoning, 'a call returns with its reasoning');
+      }
+
+      if (sent.length === 1 || JSON.stringify(sent).length <= this.contextBytes) {
+        return call;
+      }
+      call.fail(this.random.pick([400, 413]), 'The context is too small');
+    }
+  }
+
+  /** Responds to one call of the model. Returns true if the reply continues. */
+  private async runStep(): Promise<boolean> {
+    const { app, random, user } = this;
+    let call = await this.nextRequest();
+    if (random.chance(0.1)) {
+      call.fail(random.pick([429, 500, 503]), 'Busy');
+      call = await this.nextRequest();
+    }
+    if (random.chance(0.03) && !quick) {
+      await this.begin(call, '', this.word());
+      await app.killWorker();
+      app.startWorker();
+      // The page shows the lost text until the step starts again, which precedes its request.
+      call = await this.nextRequest();
+    }
+
+    const outcome = random.pick(['answer', 'answer', 'calls', 'calls', 'calls', 'truncate', 'reject', 'break', 'stop']);
+    if (outcome === 'reject') {
+      call.fail(401, 'Incorrect key');
+      await hasStatus(user, 'failed');
+      return false;
+    }
+    const thought = random.chance(0.5) ? this.word() : '';
+    await this.begin(call, thought, random.chance(0.6) || outcome === 'break' ? this.word() : '');
+    if (outcome === 'calls') {
+      return await this.callTools(call, thought);
+    }
+    const endings: Record<string, [end: () => unknown, status: string]> = {
+      answer: [() => call.end(''), 'done'],
+      truncate: [() => call.end('', 'length'), 'failed'],
+      break: [() => call.response.destroy(), 'failed'],
+      stop: [() => user.chat.stop(), 'stopped'],
+    };
+    const [end, status] = endings[outcome];
+    await end();
+    await hasStatus(user, status);
+    return false;
+  }
+
+  /** Streams reasoning and a text, either of which may be empty, and waits until the page shows them. */
+  private async begin(call: Completion, thought: string, text: string): Promise<void> {
+    const shows = (type: string, expected: string) =>
+      until(() => assert.equal(textsOf(this.user.last().parts as Part[], type).at(-1), expected));
+    if (thought) {
+      call.think(thought);
+      await shows('reasoning', thought);
+    }
+    if (text) {
+      call.write(text);
+      await shows('text', text);
+    }
+  }
+
+  /** Ends a response with valid and malformed calls. Returns false if the user then leaves an approval undecided. */
+  private async callTools(call: Completion, thought: string): Promise<boolean> {
+    const { random, user } = this;
+    const how = this.word();
+    this.thoughts.set(how, thought);
+    const choices: [name: string, input: object | string][] = [
+      ['read', { how }],
+      ['read', { how: `mute ${how}` }],
+      ['read', `{"how": "${how}`],
+      ['read', [how]],
+      ['no such tool!', { how }],
+      ['show', { how }],
+      ['show', { how }],
+    ];
+    const calls = Array.from({ length: 1 + random.int(2) }, () => random.pick(choices));
+    const first = user.calls().length;
+    call.callTools(...calls);
+
+    for (const [i, [name]] of calls.entries()) {
+      if (name !== 'show') {
+        continue;
+      }
+      const id = await until(() => user.calls()[first + i].approval!.id);
+      const decision = random.pick(['approve', 'deny', 'ignore', 'stop']);
+      if (decision === 'stop') {
+        await user.chat.stop();
+      }
+      if (decision === 'stop' || decision === 'ignore') {
+        return false;
+      }
+      await user.chat.addToolApprovalResponse({ id, approved: decision === 'approve' });
+    }
+    return true;
+  }
+}
+
+export function conversationTests(language: Language, getApp: () => Assistant): void {
+  const tokens = async (user: User) => (await user.column('SELECT sum(tokens)::int FROM app.usage'))[0] as number;
+  const next = () => getApp().model.next();
+
+  /** Sends a prompt or an edit, ends its reply, and returns the prompts that the model has received. */
+  async function exchange(device: Device, text: string, messageId?: string): Promise<string[]> {
+    await device.chat.sendMessage({ text, messageId });
+    const call = await next();
+    call.end(`Re: ${text}`);
+    await device.shows('done', `Re: ${text}`);
+    return call.texts('user');
+  }
+
+  async function createUser(t: TestContext, ...prompts: string[]): Promise<User> {
+    const user = await getApp().createUser(t);
+    for (const text of prompts) {
+      await exchange(user, text);
+    }
+    return user;
+  }
+
+  test('the model receives what the page shows in generated conversations', async (t) => {
+    const app = getApp();
+    if (!quick) {
+      await app.server.root().ok('ALTER TOPIC app.work SET (visibility_timeout_seconds = 3)');
+      t.after(() => app.server.root().ok('ALTER TOPIC app.work SET (visibility_timeout_seconds = 10)'));
+    }
+    for (let i = 0; i < (quick ? 1 : 20); i++) {
+      const conversation = new Conversation(app, await createUser(t), new Random(firstSeed + i));
+      await conversation.run();
+      transcripts[language].push(...conversation.requests);
+    }
+  });
+
+  test('the model receives a prompt whose reply failed, and a text that was stopped a moment ago', async (t) => {
+    const ann = await createUser(t);
+    (await ann.ask('Translate')).fail(401, 'Incorrect key');
+    await ann.shows('failed');
+    (await ann.ask('Again')).write('Bom');
+    await ann.shows('running', 'Bom');
+
+    const stored = getApp().hold('before', /app\.advance.*"stopped"/);
+    const waiting = getApp().hold('after', /system\.streams/);
+    await ann.chat.sendMessage({ text: 'Continue' });
+    for (const resume of await Promise.all([waiting, stored])) {
+      resume();
+    }
+    const call = await next();
+    call.end('dia');
+    await ann.shows('done', 'dia');
+    assert.deepEqual(
+      [call.texts('user'), call.texts('assistant')],
+      [
+        ['Translate', 'Again', 'Continue'],
+        [NO_ANSWER, 'Bom'],
+      ],
+    );
+  });
+
+  test('a request that is too large is repeated with half of the earlier exchanges, and is not charged', async (t) => {
+    const ann = await createUser(t, '1', '2', '3', '4', '5');
+    await ann.chat.sendMessage({ text: '6' });
+    const sent = [];
+    for (const status of [400, 413, 400, 400]) {
+      const call = await next();
+      sent.push(call.texts('user').join(''));
+      call.fail(status, 'Too large');
+    }
+    await ann.shows('failed');
+    assert.deepEqual([sent, await tokens(ann)], [['123456', '456', '56', '6'], 5 * 15]);
+  });
+
+  test('a call is retried after Retry-After, a server error and a lost connection', { tier: 'slow' }, async (t) => {
+    const ann = await createUser(t);
+    const first = await ann.ask('Hello');
+    const start = performance.now();
+    first.fail(429, 'Slow down', { 'retry-after': '2' });
+    const second = await next();
+    assert.ok(performance.now() - start > 1900);
+    second.fail(503, 'Busy');
+    (await next()).response.destroy();
+    await ann.finish();
+    assert.equal(await tokens(ann), 15);
+  });
+
+  test('a reply whose attempts were all rejected costs a message, but no tokens', { tier: 'slow' }, async (t) => {
+    const ann = await createUser(t);
+    await ann.chat.sendMessage({ text: 'Hello' });
+    for (let i = 0; i < 4; i++) {
+      (await next()).fail(429, 'Slow down');
+    }
+    await ann.shows('failed');
+    assert.match(ann.chat.error!.message, /rate limit.*HTTP 429/);
+    const messages = await ann.column("SELECT used_writes::int FROM system.quotas WHERE table_name = 'prompts'");
+    assert.deepEqual([await tokens(ann), messages], [0, [1]]);
+  });
+
+  test('a call keeps its reservation if any attempt may have been charged', async (t) => {
+    const ann = await createUser(t);
+    (await ann.ask('Hello')).fail(500, 'Broken');
+    (await next()).fail(401, 'Incorrect key');
+    await ann.shows('failed');
+    const charged = await tokens(ann);
+    assert.ok(charged > 4000 && charged < 8000, `${charged} tokens are not one reservation`);
+  });
+
+  test('a call waits neither beyond its timeout nor after Stop', async (t) => {
+    const ann = await createUser(t);
+    (await ann.ask('Hello')).fail(429, 'Slow down', { 'retry-after': new Date(Date.now() + 600_000).toUTCString() });
+    await ann.shows('failed');
+    assert.equal(await tokens(ann), 0);
+
+    const call = await ann.ask('Again');
+    call.fail(429, 'Slow down', { 'retry-after': '100' });
+    await new Promise((done) => call.response.once('close', () => setTimeout(done, 500))); // The wait is not observable.
+    await ann.chat.stop();
+    await eventually(async () => assert.deepEqual(await ann.column('SELECT step FROM app.replies'), [1, 1]), 60_000);
+  });
+
+  test('a provider that cannot be reached costs no tokens', { tier: 'slow' }, async (t) => {
+    const [app, ann] = [getApp(), await createUser(t)];
+    await app.killWorker('SIGTERM');
+    app.startWorker(`http://127.0.0.1:${await freePort()}/v1`);
+    t.after(() => app.killWorker('SIGTERM').then(() => app.startWorker()));
+    await ann.chat.sendMessage({ text: 'Hello' });
+    await ann.shows('failed');
+    assert.deepEqual([ann.chat.error!.message, await tokens(ann)], ['The connection to the model failed.', 0]);
+  });
+
+  test('an edit starts a branch, and each reply receives the ancestors of its prompt', async (t) => {
+    const ann = await createUser(t, 'a', 'b', 'c');
+    const [a, b, c] = promptsOf(ann).map(({ id }) => id);
+    assert.deepEqual(await exchange(ann, 'B', b), ['a', 'B']);
+    assert.deepEqual(ann.chat.versionsOf(promptsOf(ann)[1].id), [b, promptsOf(ann)[1].id]);
+
+    const older = await ann.open(ann.chat.id);
+    older.chat.showVersion(b);
+    await older.shows('done', 'Re: c');
+    assert.deepEqual(await exchange(ann, 'A', a), ['A']);
+    assert.deepEqual([shownPrompts(ann), shownPrompts(older)], [['A'], ['a', 'b', 'c']]);
+    assert.deepEqual(await exchange(older, 'd'), ['a', 'b', 'c', 'd']);
+
+    await assert.rejects(ann.client.call('app.regenerate', { prompt_id: c, new_id: 'new' }), /only the last reply/);
+    await older.chat.regenerate();
+    const again = await next();
+    again.end('Again');
+    await ann.shows('done', 'Again');
+    assert.deepEqual(again.texts('user'), ['a', 'b', 'c', 'd']);
+    assert.deepEqual(await ann.column('SELECT count(*)::int FROM app.prompts'), [6]);
+
+    await ann.column('DELETE FROM app.conversations WHERE true RETURNING 1');
+    assert.deepEqual(await ann.column('SELECT id FROM app.prompts'), []);
+  });
+
+  test('an edit keeps the image, and cancels a request for approval', async (t) => {
+    const ann = await createUser(t);
+    (await ann.ask('Look', [new File([PIXEL], 'a.png')])).callTools(['add_memory', { body: 'A dot' }]);
+    await ann.shows('waiting');
+    const approval = ann.calls()[0].approval!.id;
+    await ann.chat.sendMessage({ text: 'Look again', messageId: ann.chat.messages[0].id });
+    await ann.chat.addToolApprovalResponse({ id: approval, approved: true });
+    const call = await next();
+    call.end('Done');
+    await ann.shows('done', 'Done');
+    assert.ok(JSON.stringify(call.body).includes(PIXEL.toString('base64')));
+    assert.deepEqual(await ann.column('SELECT status FROM app.replies ORDER BY id'), ['stopped', 'done']);
+    assert.deepEqual(await ann.memories(), []);
+  });
+}
