@@ -288,7 +288,7 @@ test_devcontainer() {
     # An editor forwards ports by connecting to 127.0.0.1 inside the container.
     engine run "${run_options[@]}" --name dev --network slirp4netns --user node --volume "$project:/app" \
         --workdir /app --env={NODE_EXTRA_CA_CERTS,PIP_CERT}=/etc/ssl/certs/ca-certificates.crt \
-        dev sh -c 'kalam init && exec kalam dev' >/dev/null
+        dev sh -c 'kalam init --template assistant-python && exec kalam dev' >/dev/null
     eventually 600 engine exec dev curl -fsS http://127.0.0.1:{5173/,8000/openapi.json,8080/health} --fail-early ||
         { engine logs dev >&2 && return 1; }
     report_ok "the development container runs kalam init and kalam dev"

@@ -70,7 +70,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      --no-color         disable colors (or set NO_COLOR)\n"
                              "\n"
                              "kalam init: create a project, with the SDK packages in vendor/\n"
-                             "      --template NAME    assistant-python (default), assistant-typescript,\n"
+                             "      --template NAME    assistant-typescript (default), assistant-python,\n"
                              "                         team-chat or blank\n"
                              "\n"
                              "kalam dev: run the server and the programs of the project in kalam.toml\n"

@@ -5,7 +5,7 @@
 #include <libgen.h>
 #include <stdlib.h>
 
-#define DEFAULT_TEMPLATE "assistant-python"
+#define DEFAULT_TEMPLATE "assistant-typescript"
 
 /* Writes the files whose paths start with `prefix` to `dir`, without that prefix. With `dry_run`, only checks that none
  * of them exists. Returns KL_E_NOT_FOUND if no path has the prefix. */
@@ -31,8 +31,7 @@ static enum kl_rc extract(
     }
     if (!found) {
         kl_fail(err, KL_E_NOT_FOUND, "template \"%.*s\" does not exist", (int)strlen(prefix) - 1, prefix);
-        kl_err_hint(
-            err, "The available templates are " DEFAULT_TEMPLATE ", assistant-typescript, team-chat and blank.");
+        kl_err_hint(err, "The available templates are " DEFAULT_TEMPLATE ", assistant-python, team-chat and blank.");
         return KL_E_NOT_FOUND;
     }
     return KL_OK;
