@@ -1,12 +1,13 @@
 /* The range of supported format versions. The version of each release is frozen, and every later release must read it.
  * Each release adds at most one version, and its own tests/fixtures.
  *
- *     26   KalamDB 0.1.0 */
+ *     26   KalamDB 0.1.0
+ *     27   the next release: the job verify_backup, and log entries in which rows follow a logout of the feed */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_BASELINE
+#define NEWEST KL_FORMAT_0_2
 
 static _Atomic unsigned in_use = NEWEST;
 

@@ -10,6 +10,7 @@
 #include "base/err.h"
 
 #define KL_FORMAT_BASELINE 26 /* the oldest format version that this binary reads */
+#define KL_FORMAT_0_2 27      /* the format of the release after 0.1.0 */
 
 unsigned kl_format_newest(void); /* Returns the newest format version that this binary supports. */
 /* Returns the format version that this process writes. It can increase while the server runs. */
@@ -18,5 +19,7 @@ unsigned kl_format(void);
 void kl_format_use(unsigned format);
 /* Returns KL_E_UNSUPPORTED if this binary cannot read `format`. `subject` names the data in the error message. */
 enum kl_rc kl_format_check(unsigned format, const char *subject, struct kl_err *err);
+/* Returns KL_E_UNSUPPORTED, with a message that names `feature` and CLUSTER UPGRADE, until `format` is in use. */
+enum kl_rc kl_format_require(unsigned format, const char *feature, struct kl_err *err);
 
 #endif

@@ -17,3 +17,13 @@ enum kl_rc kl_format_check(unsigned format, const char *subject, struct kl_err *
     }
     return KL_OK;
 }
+
+enum kl_rc kl_format_require(unsigned format, const char *feature, struct kl_err *err) {
+    if (kl_format() >= format) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "%s needs CLUSTER UPGRADE, because the cluster still uses format %u instead of %u",
+        feature, kl_format(), format);
+    kl_err_hint(err, "Restart every node with the new version, and then run CLUSTER UPGRADE, which ends downgrades.");
+    return KL_E_UNSUPPORTED;
+}

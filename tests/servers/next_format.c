@@ -2,12 +2,17 @@
  * base/format.h), in which log entries, frames and job records have encodings that the current server rejects. The job
  * records also test checkpoints, which contain them.
  *
+ * With the variable KL_NEWEST_FORMAT, it instead supports no format after that one, like an earlier release. A new
+ * cluster of such servers therefore has not been upgraded.
+ *
  * The linker redirects each call to a wrapped function F from another file to __wrap_F. The original function is
  * __real_F. */
 #include "base/format.h"
 #include "commit/commit.h"
 #include "raft/link.h"
 #include "storage/jobs/jobs_internal.h"
+
+#include <stdlib.h>
 
 /* prefix of an entry or record in the new format, at the position where a reader expects the version */
 #define NEXT "\xffnext"
@@ -24,7 +29,10 @@ WRAPPED(kl__frame_next);
 WRAPPED(kl__job_encode);
 WRAPPED(kl__job_decode);
 
-unsigned next_kl_format_newest(void) { return real_kl_format_newest() + 1; }
+unsigned next_kl_format_newest(void) {
+    const char *limit = getenv("KL_NEWEST_FORMAT");
+    return limit != NULL ? (unsigned)strtoul(limit, NULL, 10) : real_kl_format_newest() + 1;
+}
 
 static bool is_upgraded(void) { return kl_format() > real_kl_format_newest(); }
 

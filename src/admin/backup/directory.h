@@ -52,6 +52,7 @@ struct kl_backup_part {
 };
 struct kl_backup_info {
     const char *server_version;
+    unsigned format;               /* version of base/format.h; set only in an opened backup */
     int64_t taken_us;              /* time of the snapshot that the backup contains */
     const char *only_namespace;    /* the single namespace that was backed up; NULL for the whole database */
     const char *users;             /* user pattern of BACKUP USER; NULL for all users */

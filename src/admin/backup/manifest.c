@@ -268,6 +268,7 @@ enum kl_rc kl_backup__manifest_decode(struct kl_backup *b, struct kl_slice text,
     }
 
     good = good && read_files(b, kl_json_member(text, KL_S("files"))) && read_info(b, text);
+    b->info.format = (unsigned)format;
     b->info.begun_us = b->info.taken_us;
     b->is_encrypted = good && kl_json_member(text, KL_S("key")).len > 0;
     if (!good || (b->is_encrypted && !read_encryption(b, text)) || !read_parts(b, text)) {

@@ -4,6 +4,7 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/parts.h"
 #include "admin/backup/peer.h"
+#include "base/format.h"
 #include "sql/plan/restore.h"
 
 #include <errno.h>
@@ -165,6 +166,7 @@ enum kl_rc kl__backup_keys_open(
 /* Checks that this database can restore from an open backup. */
 static enum kl_rc check_restorable(struct kl_engine *e, struct kl_backup *b, const char *path, struct kl_slice ns,
     bool has_keyring, struct kl_err *err) {
+    KL_TRY(kl_format_require(kl_backup_info(b)->format, "restoring this backup", err)); /* its records are copied */
     KL_TRY(kl__backup_require_whole(b, err));
     KL_TRY(require_namespace(b, path, ns, err));
     return kl__restore_check_encryption(e, b, has_keyring, err);

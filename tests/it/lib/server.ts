@@ -121,6 +121,9 @@ export const fewDeletedKeys = { KALAMDB_MAX_DELETED: '2' };
 /** The environment of a test server that matches live queries on a separate thread, which lags behind the writer. */
 export const laggingMatcher = { KALAMDB_FAULT: 'matcher.lag:1+' };
 
+/** The options of a server that supports only the format of version 0.1.0, so that its cluster is not upgraded. */
+export const baselineFormat = { binary: join(build, 'tests/kalamdb-server-next'), env: { KL_NEWEST_FORMAT: '26' } };
+
 export function makeTempDir(parent = tmpdir()): string {
   const dir = mkdtempSync(join(parent, 'kalamdb-it-'));
   directories.add(dir);

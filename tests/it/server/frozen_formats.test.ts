@@ -23,6 +23,7 @@ const ABSENT: Record<string, string> = {
   'storage azure': 'it has the same record and files as s3',
   'job backup': 'it would write to the absolute path in its record, outside the directories of the test',
   'job restore': 'it would read from the absolute path in its record, outside the directories of the test',
+  'job verify_backup': 'it would read from the absolute path in its record, outside the directories of the test',
   'job backup_cleanup': 'it has no state except the name of its schedule',
   'job adoption': 'it has no state except the id of its origin',
   'job scrub': 'it has no state',
