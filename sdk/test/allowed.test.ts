@@ -90,7 +90,7 @@ test('kalam dev enforces the list of the saved source, and prints each rejection
 
   // An error in a query file keeps the list.
   p.write('src/a.ts', "export const BODY = 'SELECT body FROM ' + table;");
-  await dev.prints(/^allow +src\/a.ts:1: the string is concatenated\nhint +Write one literal/m);
+  await dev.prints(/^allow +src\/a.ts:1: the string is concatenated\nhint +Write a query .* with one plain literal/m);
   await client.sql`SELECT body FROM app.notes WHERE n = ${1}`;
 });
 
@@ -186,6 +186,14 @@ test('the list has only the declarations of the query files, and is equal everyw
     assert.match(await p.run('kalam allow', 1), error);
   }
   assert.equal(p.read('migrations/allowed.sql'), text);
+
+  // The server decides whether an exported string is SQL.
+  p.write('kalam.toml', config('src/label.ts'));
+  p.write('src/label.ts', "export const TITLE = 'Delete this';");
+  assert.match(await p.run('kalam allow && kalam migrate --check', 1), /label.ts:1: syntax error/);
+  p.write('src/label.ts', "export const MORE = 'show more'; export const LIVE = 'SUBSCRIBE TO app.notes';");
+  const warnings = (await p.run('kalam allow && kalam migrate --check')).match(/^warning +[a-z_]+/gm);
+  assert.match(String(warnings), /^warning +auto_more_[a-f]*$/);
 });
 
 test('a project without query files keeps its list, and gets the steps to take', async (t) => {

@@ -6,6 +6,9 @@
 #include <stdlib.h>
 
 /* The account that binds the users' queries. Its id is a UUID, as auth.uid() requires. */
+#define UNBOUND                                                                                                        \
+    "SELECT DISTINCT name, description::jsonb ->> 'error' AS error FROM pg_catalog.kalam_allowed_requests() "          \
+    "WHERE starts_with(name, '" KL_ALLOWED_PREFIX "') AND description::jsonb ->> 'error' IS NOT NULL ORDER BY name"
 #define CHECK_USER "00000000-0000-4000-8000-000000000001"
 
 /* One row for each thing that ALLOW has opened, so that every DISALLOW removes a row. */
@@ -246,9 +249,22 @@ static bool check_server(struct kl_cli *cli, const struct kl_project *project, c
     while (n_declared < queries.n && queries.all[n_declared].origin != KL_TYPES_FOUND) {
         n_declared++;
     }
+    json_auto_t *unbound = kl_project__rows(cli, UNBOUND);
     cli->local_token = false;
-    return kl_project__ok(cli, kl_client_login(cli->client, CHECK_USER, server->password, &err), &err) &&
-           bind_queries(cli, queries.all, n_declared, project->namespace_id) && ok;
+    if (!kl_project__ok(cli, kl_client_login(cli->client, CHECK_USER, server->password, &err), &err) ||
+        !bind_queries(cli, queries.all, n_declared, project->namespace_id) || !ok) {
+        return false;
+    }
+
+    /* Describing a command finds only syntax errors, so it accepts a label such as "show more". These are warnings,
+     * because a command may need the values of its parameters. */
+    size_t i;
+    json_t *row;
+    json_array_foreach(unbound, i, row) {
+        kl_project__log(cli, "warning", "%s may not be a valid query: %s", kl_project__text(row, "name"),
+            kl_project__text(row, "error"));
+    }
+    return unbound != NULL;
 }
 
 bool kl_migrate__check(struct kl_cli *cli, const struct kl_project *project) {

@@ -1,15 +1,15 @@
 /* Reads a query file, whose constants are the requests that users may send. Because that opens them to every user, the
- * reader never guesses: it rejects a declaration whose value it cannot determine exactly. */
+ * reader never guesses: each exported string is a query, and is an error unless its value is known exactly. */
 #include "cli/types/scan.h"
 
 #include <ctype.h>
 
 #define FORMS                                                                                                          \
-    "Write a query as export const NAME = 'SELECT ... $1', and a transaction as export const NAME = ['...', '...'] "   \
-    "as const."
+    "Write a query as export const NAME = 'SELECT ... $1' with one plain literal, and a transaction as export const "  \
+    "NAME = ['...', '...'] as const. Export other strings from another file."
 
 struct reader {
-    struct kl_js_scanner s; /* for Python, only its position is used */
+    struct kl_js_scanner s; /* for Python, only its position and its count of lines are used */
     const char *path;
     struct kl_types_queries *out;
     struct kl_err *err;
@@ -19,25 +19,6 @@ static enum kl_rc reject(const struct reader *r, unsigned line, const char *prob
     kl_fail(r->err, KL_E_INVALID_INPUT, "%s:%u: %s", r->path, line, problem);
     kl_err_hint(r->err, "%s", hint);
     return KL_E_INVALID_INPUT;
-}
-
-static unsigned line_at(struct kl_slice source, const char *at) {
-    unsigned line = 1;
-    for (const char *c = source.ptr; c < at; c++) {
-        line += *c == '\n';
-    }
-    return line;
-}
-
-/* Returns true if a string starts like a statement. A capitalized verb, as in "Delete this", is not sufficient. */
-static bool is_sql(struct kl_slice text) {
-    static const char verbs[] = "select insert update delete merge with values table call undo show explain publish "
-                                "consume ack create alter drop export begin set execute truncate";
-    size_t end = 0;
-    const struct kl_slice first = kl_cli__next_token(text, &end);
-    bool has_verb = kl_types__starts_with(text, verbs) && end < text.len && isspace((unsigned char)text.ptr[end]);
-    bool is_capitalized = has_verb && isupper((unsigned char)first.ptr[0]) && islower((unsigned char)first.ptr[1]);
-    return (has_verb && !is_capitalized) || kl_types__looks_like_sql(text);
 }
 
 static struct kl_types_query *declare(struct reader *r, struct kl_slice name, struct kl_slice sql, unsigned line) {
@@ -51,13 +32,6 @@ static struct kl_types_query *declare(struct reader *r, struct kl_slice name, st
 
 static bool take(struct kl_js_scanner *s, const char *text) {
     return kl_js_is(kl_js_peek(*s), text) && kl_js_next(s).kind != KL_JS_END;
-}
-
-/* Consumes the next token if it is a literal with exactly known SQL, and appends that. */
-static bool take_sql(struct kl_js_scanner *s, struct kl_buf *out) {
-    const struct kl_js_token t = kl_js_peek(*s);
-    return t.kind == KL_JS_TEXT && kl_js_value(t.text, false, out) == NULL && is_sql(kl_buf_view(out)) &&
-           kl_js_next(s).kind == KL_JS_TEXT;
 }
 
 /* Returns true if a declaration ends after the current token. A word on a later line implies a semicolon. */
@@ -80,7 +54,7 @@ static void read_constant(struct reader *r) {
     kl_auto_buf all = {0};
     do {
         kl_auto_buf sql = {0};
-        if (!take_sql(&s, &sql)) {
+        if (kl_js_next(&s).kind != KL_JS_TEXT || kl_js_value(s.now.text, false, &sql) != NULL || sql.len == 0) {
             return;
         }
         json_array_append_new(texts, json_stringn_nocheck(sql.data, sql.len));
@@ -116,14 +90,10 @@ static enum kl_rc check_value(const struct reader *r) {
     }
     kl_auto_buf text = {0};
     const char *problem = kl_js_value(t.text, false, &text);
-    if (problem != NULL) {
-        const char *hint = "Write one plain literal, and pass its values as parameters such as $1.";
-        return reject(r, t.line, problem, hint);
+    if (problem == NULL && (kl_js_is(r->s.previous, "+") || kl_js_is(kl_js_peek(r->s), "+"))) {
+        problem = "the string is concatenated";
     }
-    if (kl_js_is(r->s.previous, "+") || kl_js_is(kl_js_peek(r->s), "+")) {
-        return reject(r, t.line, "the string is concatenated", "Write one literal. A template can span lines.");
-    }
-    return is_sql(kl_buf_view(&text)) ? reject(r, t.line, "the SQL is not in a supported declaration", FORMS) : KL_OK;
+    return reject(r, t.line, problem != NULL ? problem : "the string is not in a supported declaration", FORMS);
 }
 
 /* Reads the top-level exports. Of the other code, only the brackets and the ends of literals must be certain. */
@@ -164,10 +134,12 @@ static bool take_python(struct kl_js_scanner *s, const char *signs) {
         in_comment = *s->at == '#' || (in_comment && *s->at != '\n');
         s->n_newlines += *s->at == '\n';
         if (!in_comment && !isspace((unsigned char)*s->at)) {
-            return strchr(signs, *s->at) != NULL && s->at++;
+            break;
         }
     }
-    return false;
+    const bool is_sign = s->at < s->end && strchr(signs, *s->at) != NULL;
+    s->at += is_sign ? 1 : 0;
+    return is_sign;
 }
 
 /* Consumes a string without a prefix, and appends its value. Returns false unless that is known exactly. */
@@ -188,8 +160,12 @@ static bool take_python_string(struct kl_js_scanner *s, struct kl_buf *out) {
             return false;
         }
         s->n_newlines += *s->at == '\n';
-        kl_buf_append(out, letter != NULL ? values + (letter - letters) : s->at, *s->at != '\r');
-        s->at += letter != NULL;
+        if (letter != NULL) {
+            kl_buf_putc(out, values[letter - letters]);
+            s->at++;
+        } else if (*s->at != '\r') {
+            kl_buf_putc(out, *s->at);
+        }
     }
     return false;
 }
@@ -210,7 +186,7 @@ static enum kl_rc read_python(struct reader *r) {
         const bool is_assignment = name.len > 0 && take_python(s, "="), has_parentheses = take_python(s, "(");
         kl_auto_buf sql = {0};
         if (!is_assignment || !take_python_string(s, &sql) || (has_parentheses && !take_python(s, ")")) ||
-            !is_sql(kl_buf_view(&sql))) {
+            sql.len == 0) {
             return reject(r, line, "a query file in Python can contain only constants with SQL",
                 "Write NAME = \"SELECT ... $1\" with one string, which has no prefix, and no escape sequences other "
                 "than \\\\, \\n, \\r, \\t and quotes. Move any other code to another file.");
@@ -220,20 +196,24 @@ static enum kl_rc read_python(struct reader *r) {
     return KL_OK;
 }
 
-/* Returns the first occurrence of a phrase that starts a word, or NULL. */
-static const char *find_phrase(struct kl_slice source, const char *phrase) {
+/* Rejects a file that has the marks of a framework's server code, even in a comment. */
+static enum kl_rc check_marks(const struct reader *r, struct kl_slice source) {
+    unsigned line = 1;
     for (size_t i = 0; i < source.len; i++) {
-        const bool starts_word = i == 0 || !isalpha((unsigned char)source.ptr[i - 1]);
-        if (starts_word && kl_slice_starts_with(kl_slice_from(source, i), kl_slice_str(phrase))) {
-            return source.ptr + i;
+        const struct kl_slice rest = kl_slice_from(source, i);
+        const bool is_mark =
+            kl_slice_starts_with(rest, KL_S("use server")) || kl_slice_starts_with(rest, KL_S("server-only"));
+        if (is_mark && (i == 0 || !isalpha((unsigned char)source.ptr[i - 1]))) {
+            return reject(r, line, "a query file cannot contain \"use server\" or \"server-only\"",
+                "Every user can run the queries of this file. Move the server's code to another file.");
         }
+        line += source.ptr[i] == '\n';
     }
-    return NULL;
+    return KL_OK;
 }
 
 enum kl_rc kl_types__declared(
     struct kl_slice source, const char *path, struct kl_types_queries *out, struct kl_err *err) {
-    static const char *const server_marks[] = {"use server", "server-only"};
     struct reader r = {{.at = source.ptr, .end = source.ptr + source.len}, path, out, err};
     const bool is_python = kl_types__has_extension(path, ".py");
     if (!is_python && !kl_types__has_extension(path, ".ts") && !kl_types__has_extension(path, ".js")) {
@@ -242,13 +222,7 @@ enum kl_rc kl_types__declared(
     if (!kl_utf8_valid(source) || memchr(source.ptr, '\0', source.len) != NULL) {
         return reject(&r, 1, "the file is not valid UTF-8", "Save it in that encoding.");
     }
-    for (size_t i = 0; i < KL_LEN(server_marks); i++) {
-        const char *at = find_phrase(source, server_marks[i]);
-        if (at != NULL) {
-            return reject(&r, line_at(source, at), "a query file cannot contain \"use server\" or \"server-only\"",
-                "Every user can run the queries of this file. Move the server's code to another file.");
-        }
-    }
+    KL_TRY(check_marks(&r, source));
     r.s.at += kl_slice_starts_with(source, KL_S("\xef\xbb\xbf")) ? 3 : 0; /* a byte order mark */
     return is_python ? read_python(&r) : read_script(&r);
 }

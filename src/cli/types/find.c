@@ -7,7 +7,8 @@
 
 #define TYPE_MAX_TOKENS 1024
 
-bool kl_types__looks_like_sql(struct kl_slice text) {
+/* Distinguishes SQL from other strings, such as "Select a file from the list" and "DELETE". */
+static bool looks_like_sql(struct kl_slice text) {
     static const char *const forms[][2] = {{"select", "from"}, {"insert", "into"}, {"update", "set"},
         {"delete", "from"}, {"merge", "into"}, {"with", "select"}, {"with", "returning"}};
     struct kl_lexer lexer;
@@ -64,7 +65,7 @@ void kl_types__find(struct kl_slice source, const char *path, struct kl_types_qu
         } else if (s.now.kind == KL_JS_TEXT && (in_constant || kl_js_is_sign(s.previous, "(?:"))) {
             kl_auto_buf sql = {0};
             bool is_whole = kl_js_value(s.now.text, false, &sql) == NULL && !kl_js_is_sign(kl_js_peek(s), "+.");
-            if (is_whole && kl_types__looks_like_sql(kl_buf_view(&sql))) {
+            if (is_whole && looks_like_sql(kl_buf_view(&sql))) {
                 kl_types__add(out, kl_buf_view(&sql), path, s.now.line);
             }
         }

@@ -76,8 +76,6 @@ enum kl_rc kl_types__declared(
     struct kl_slice source, const char *path, struct kl_types_queries *out, struct kl_err *err);
 /* Appends the literals of any other TypeScript or JavaScript file that appear to be queries. */
 void kl_types__find(struct kl_slice source, const char *path, struct kl_types_queries *out);
-/* Distinguishes SQL from other strings, such as "Select a file from the list" and "DELETE". */
-bool kl_types__looks_like_sql(struct kl_slice text);
 
 /* ---- source files (files.c) ---- */
 /* Returns true if the path ends with an extension such as ".py". */

@@ -87,9 +87,11 @@ static void reads_exported_constants(void **state) {
     expect_declared("q.ts",
         "const A = 'SELECT 1'; // export const B = 'SELECT 2';\n/* export const C = 'SELECT 3'; */\n"
         "const d = `\nexport const D = 'SELECT 4';`, e = /[`]/; namespace n { export const E = 'SELECT 5'; }\n"
-        "export function f() { return db.sql('SELECT 6'); }\nexport const g = (a) => db.sql`SELECT ${a}`;\n"
-        "export const TITLE = 'Delete this', EMOJI = ['a', 'b'];",
+        "export function f() { return db.sql('SELECT 6'); }\nexport const g = (a) => db.sql`SELECT ${a}`;\n",
         "");
+    expect_declared("q.ts",
+        "export const A = 'Select id From t'; export const B = 'VALUES(1)'; export const C = 'SUBSCRIBE TO t';",
+        "1 A listed: Select id From t\n1 B listed: VALUES(1)\n1 C listed: SUBSCRIBE TO t\n");
     expect_declared("q.py",
         "\"\"\"It's a file.\"\"\"\n# B = 'SELECT 2'\nA = '''SELECT\r\n'#' \\\\'''\nC = (\n\"UNDO $1\"\n)",
         "3 A listed: SELECT\n'#' \\\n5 C listed: UNDO $1\n");
@@ -102,14 +104,16 @@ static void rejects_what_is_not_exact(void **state) {
         {"q.ts", "export const A = 'SELECT 1'\n+ b", "1: the string is concatenated"},
         {"q.ts", "export const A = B + ' LIMIT 1'", "1: the string is concatenated"},
         {"q.ts", "export const A = 'SELECT \\u0031'", "1: the string has an unsupported escape"},
-        {"q.ts", "export const A = 'SELECT 1'\n.trim()", "1: the SQL is not"},
-        {"q.ts", "export const A = 'SELECT 1' && b", "1: the SQL is not"},
-        {"q.ts", "export const A = sql`SELECT 1`", "1: the SQL is not"},
-        {"q.ts", "export const A: string = 'SELECT 1'", "1: the SQL is not"},
-        {"q.ts", "export const A = { b: 'SELECT 1' }", "1: the SQL is not"},
-        {"q.ts", "export let A = 'SELECT 1'", "1: the SQL is not"},
-        {"q.ts", "export const T = ['SELECT 1', 'SELECT 2'];", "1: the SQL is not"},
-        {"q.ts", "export const T = ['SELECT 1', b] as const;", "1: the SQL is not"},
+        {"q.ts", "export const A = 'SELECT 1'\n.trim()", "1: the string is not"},
+        {"q.ts", "export const A = 'SELECT 1' && b", "1: the string is not"},
+        {"q.ts", "export const A = sql`SELECT 1`", "1: the string is not"},
+        {"q.ts", "export const A: string = 'SELECT 1'", "1: the string is not"},
+        {"q.ts", "export const A = { b: 'SELECT 1' }", "1: the string is not"},
+        {"q.ts", "export const EMOJI = ['a', 'b'];", "1: the string is not"},
+        {"q.ts", "export const A = '';", "1: the string is not"},
+        {"q.ts", "export let A = 'SELECT 1'", "1: the string is not"},
+        {"q.ts", "export const T = ['SELECT 1', 'SELECT 2'];", "1: the string is not"},
+        {"q.ts", "export const T = ['SELECT 1', b] as const;", "1: the string is not"},
         {"q.ts", "export const A = 'SELECT 1';\nexport const T = [A, A] as const;", "2: the statements of a"},
         {"q.ts", "if (a) /`/.test(b);\nconst c = `export const A = 'SELECT 1';`", "1: \"/\" can be"},
         {"q.ts", "\nconst a = `", "2: unterminated string"}, {"q.ts", "\n/* a\n", "2: unterminated comment"},
