@@ -38,17 +38,25 @@ static enum kl_rc set_key(struct kl_config_loader *l, const struct kl_config_key
     return kl_config__set_toml(l, key, value, origin);
 }
 
-/* TOML callback that applies one section header or value. Treats [authentication] as an alias of [auth], and fails if
- * the key is unknown. */
+void kl_config_canonical_key(const char *path, struct kl_buf *out) {
+    const size_t len = strlen("authentication");
+    const bool is_renamed = strncmp(path, "authentication", len) == 0 && (path[len] == '\0' || path[len] == '.');
+    kl_buf_clear(out);
+    kl_buf_puts(out, is_renamed ? "auth" : "");
+    kl_buf_puts(out, is_renamed ? path + len : path);
+    const struct kl_config_alias *alias = kl_config__find_alias(kl_buf_view(out));
+    if (alias != NULL) {
+        kl_buf_clear(out);
+        kl_buf_puts(out, alias->target);
+    }
+    kl_buf_putc(out, '\0');
+}
+
+/* TOML callback that applies one section header or value. Fails if the key is unknown. */
 static enum kl_rc load_member(void *ctx, const char *path, const struct kl_toml *value) {
     struct kl_config_loader *l = ctx;
     struct kl_config_origin origin = {.file = l->config->file, .line = value->line};
-    size_t long_name = strlen("authentication");
-    bool renamed = strncmp(path, "authentication", long_name) == 0 && (!path[long_name] || path[long_name] == '.');
-    kl_buf_clear(&l->path);
-    kl_buf_puts(&l->path, renamed ? "auth" : "");
-    kl_buf_puts(&l->path, renamed ? path + long_name : path);
-    kl_buf_putc(&l->path, '\0'); /* NUL-terminated for use in messages */
+    kl_config_canonical_key(path, &l->path);
     struct kl_slice name = kl_slice_str(l->path.data);
     const struct kl_config_key *key = kl_config__find(name);
     if (key != NULL) {
@@ -57,10 +65,6 @@ static enum kl_rc load_member(void *ctx, const char *path, const struct kl_toml 
     enum kl_rc rc = kl_config__provider_toml(l, name, value, &origin);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
-    }
-    const struct kl_config_alias *alias = kl_config__find_alias(name);
-    if (alias != NULL) {
-        return set_key(l, kl_config__find(kl_slice_str(alias->target)), value, &origin);
     }
     if (!kl_config__is_section(name) && !kl_config__is_provider_section(name)) {
         return unknown_key(l, &origin);
