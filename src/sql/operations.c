@@ -148,6 +148,10 @@ static bool is_hidden(const struct kl_table *t, size_t col) {
            strcmp(t->cols[col].name, "id") != 0;
 }
 
+static bool is_unique_key(const struct kl_index *x) {
+    return x->unique && x->state == KL_INDEX_READY && !kl_index_is_computed(x);
+}
+
 /* Returns true if the n columns with IN_WHERE identify at most one row. A key with a hidden column does not count,
  * because the number of changed rows would confirm a guess of its value. */
 static bool identifies_row(const struct kl_table *t, const uint8_t *uses, size_t n) {
@@ -161,8 +165,7 @@ static bool identifies_row(const struct kl_table *t, const uint8_t *uses, size_t
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
-        if (x->unique && x->state == KL_INDEX_READY && !kl_index_is_computed(x) &&
-            is_whole_key(uses, n, x->cols, x->n_cols)) {
+        if (is_unique_key(x) && is_whole_key(uses, n, x->cols, x->n_cols)) {
             return true;
         }
     }
@@ -416,10 +419,22 @@ bool kl_sql_column_is_required(const struct kl_column *c) {
 
 /* The form of an example. If it is zeroed, the example needs all the privileges of its operation. */
 struct example {
-    bool is_minimal;     /* an INSERT has only the required columns, and a SELECT does not name _seq */
-    const uint16_t *key; /* the columns that identify the row of an UPDATE or DELETE instead of _seq */
+    const struct kl_session *user; /* if set, the example has only the columns and the result that this user may use */
+    bool has_updated;              /* an INSERT also has the columns that only UPDATE names */
+    bool is_minimal;               /* an INSERT has only the required columns, and a SELECT does not name _seq */
+    const uint16_t *key;           /* the columns that identify the row of an UPDATE or DELETE instead of _seq */
     size_t n_key;
 };
+
+static bool is_granted(const struct kl_table *t, unsigned privilege, struct example form, int col) {
+    return form.user == NULL || kl_auth_has_privilege(form.user, t, (enum kl_privilege)privilege, col);
+}
+
+static bool writes_column(const struct kl_table *t, unsigned operation, struct example form, size_t col) {
+    const bool is_named = kl_column_operations(t, col) & (operation | (form.has_updated ? KL_PRIVILEGE_UPDATE : 0));
+    const bool is_wanted = !form.is_minimal || kl_sql_column_is_required(&t->cols[col]);
+    return is_named && is_wanted && is_granted(t, operation, form, (int)col);
+}
 
 /* Appends a statement of an allowed operation, and returns the number of its parameters. */
 static size_t put_example(const struct kl_table *t, unsigned operation, struct example form, struct kl_buf *out) {
@@ -435,7 +450,7 @@ static size_t put_example(const struct kl_table *t, unsigned operation, struct e
     kl_buf_putc(out, '.');
     kl_name_print(t->name, out);
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (kl_column_operations(t, i) & operation && (!form.is_minimal || kl_sql_column_is_required(&t->cols[i]))) {
+        if (writes_column(t, operation, form, i)) {
             kl_buf_puts(out, n++ == 0 ? separator : ", ");
             kl_name_to_sql(kl_slice_str(t->cols[i].name), out);
             if (!inserts) {
@@ -457,25 +472,34 @@ static size_t put_example(const struct kl_table *t, unsigned operation, struct e
         kl_name_to_sql(kl_slice_str(t->cols[form.key[i]].name), out);
         kl_buf_printf(out, " = $%zu", ++n);
     }
-    kl_buf_puts(out, t->privileges.returning & operation ? " RETURNING *" : "");
+    if (t->privileges.returning & operation && is_granted(t, KL_PRIVILEGE_SELECT, form, KL_WHOLE_TABLE)) {
+        kl_buf_puts(out, " RETURNING *");
+    }
     return n;
 }
 
 enum kl_rc kl_sql_each_example(
     const struct kl_table *t, unsigned operation, kl_sql_visit_example *visit, void *ctx, struct kl_err *err) {
-    const int id = kl_table_col(t, KL_S("id"));
-    const uint16_t id_key = (uint16_t)id;
-    struct example forms[3] = {0};
+    const struct kl_session user = kl_sql_any_user();
+    kl_autofree struct example *forms = kl_xcalloc(3 + t->n_indexes, sizeof(*forms));
     size_t n = 1;
-    if (operation & (KL_PRIVILEGE_SELECT | KL_PRIVILEGE_INSERT)) {
+    if (operation == KL_PRIVILEGE_SELECT) {
         forms[n++].is_minimal = true;
+    } else if (operation == KL_PRIVILEGE_INSERT) {
+        forms[n++] = (struct example){.has_updated = true, .is_minimal = true};
+        forms[n++].has_updated = true;
     } else {
         forms[n++] = (struct example){.key = t->pk, .n_key = t->n_pk};
-        forms[n++] = (struct example){.key = &id_key, .n_key = id >= 0};
+        for (size_t i = 0; i < t->n_indexes; i++) {
+            if (is_unique_key(&t->indexes[i])) {
+                forms[n++] = (struct example){.key = t->indexes[i].cols, .n_key = t->indexes[i].n_cols};
+            }
+        }
     }
 
     for (size_t i = 0; i < n; i++) {
         kl_auto_buf sql = {0};
+        forms[i].user = &user;
         put_example(t, operation, forms[i], &sql);
         KL_TRY(sql.failed ? kl_sql__no_memory(err) : visit(ctx, kl_buf_view(&sql), err));
     }

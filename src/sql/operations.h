@@ -42,8 +42,8 @@ struct kl_session kl_sql_any_user(void);
 bool kl_sql_column_is_required(const struct kl_column *c);
 /* Receives an example, which is valid only during the call. */
 typedef enum kl_rc kl_sql_visit_example(void *ctx, struct kl_slice sql, struct kl_err *err);
-/* Visits the extreme forms of an allowed operation: with the most and the fewest columns, and with each key that the
- * SDKs use. An example may be repeated, and the table need not admit it. */
+/* Visits the extreme forms of an allowed operation: with the most and the fewest columns that users may write, and
+ * with each unique key. An example may be repeated, and the table need not admit it. */
 enum kl_rc kl_sql_each_example(
     const struct kl_table *t, unsigned operation, kl_sql_visit_example *visit, void *ctx, struct kl_err *err);
 /* Does the same for an allowed function of the namespace `ns`, with combinations of its optional arguments. */

@@ -112,6 +112,7 @@ struct kl_inferred {
     struct kl_type type;
     bool is_assigned; /* the parameter is the value of a column, rather than an operand */
     bool is_reused;   /* it occurs again after that use */
+    bool is_label;    /* one of its uses accepts only the labels of an enum */
 };
 
 /* ---- building ----

@@ -172,16 +172,23 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
     return KL_OK;
 }
 
+/* Records the type that a use of an untyped parameter implies. The first use decides. */
 static void expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t, bool is_assigned) {
     bool is_untyped = b->inferred != NULL && e != NULL && e->kind == KL_EXPR_KIND_PARAM && kl_expr__is_unknown(e);
-    if (!is_untyped || t.id == KL_T_NULL || b->inferred[e->index].type.id != KL_T_NULL) {
+    if (!is_untyped || t.id == KL_T_NULL) {
+        return;
+    }
+    struct kl_inferred *inferred = &b->inferred[e->index];
+    inferred->is_label |= kl_type_enum(t) != NULL;
+    if (inferred->type.id != KL_T_NULL) {
         return;
     }
     if (kl_type_has_records(t)) { /* A row type has no OID of its own, so the client sends the text form. */
         t = KL_TYPE(TEXT);
     }
-    b->inferred[e->index] =
-        (struct kl_inferred){{.id = t.id, .pg = t.pg, .dim = t.id == KL_T_EMBEDDING ? t.dim : 0}, is_assigned, false};
+    inferred->type = (struct kl_type){.id = t.id, .pg = t.pg, .dim = t.id == KL_T_EMBEDDING ? t.dim : 0};
+    inferred->is_assigned = is_assigned;
+    inferred->is_reused = false;
 }
 
 void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t) { expect(b, e, t, false); }

@@ -8,7 +8,8 @@
  *   {"parameters": [type, ...], "columns": [[statement number, name, type], ...], "omitted": [column, ...]}
  *
  * "omitted" has the columns for which an INSERT supplies no value, although they require one. That is not an error,
- * because a trigger may fill them. */
+ * because a trigger may fill them. A parameter's type is "ENUM" if it accepts only labels, and "UNKNOWN" if only its
+ * value determines the type. */
 #include "auth/sequence_privilege.h"
 #include "catalog/sequence.h"
 #include "sql/bind/routine/call.h"
@@ -20,6 +21,13 @@
 #include <stdlib.h>
 
 #define ID_BYTES 16
+#define GUESSES_MAX 32 /* maximum number of additional attempts to bind one statement */
+
+/* The properties of a parameter that its inferred type does not show. */
+struct parameter {
+    bool is_label;  /* see struct kl_inferred */
+    size_t n_tried; /* number of guessed types that it has had */
+};
 
 /* One SQL string that is being described. */
 struct binding {
@@ -29,6 +37,8 @@ struct binding {
     struct kl_arena arena;
     struct kl_type *types; /* the inferred types of the parameters */
     struct kl_val *vals;
+    struct parameter *params;
+    bool may_guess; /* see guess_type */
     size_t n_params;
     size_t number;                  /* position of the current statement, starting at 1 */
     struct kl_buf columns, omitted; /* the elements of those arrays */
@@ -46,6 +56,16 @@ static void put_type(struct kl_type type, struct kl_buf *out) {
     kl_buf_putc(out, '"');
     kl_type_sql_name(type.id == KL_T_NULL ? KL_TYPE(TEXT) : type, out);
     kl_buf_putc(out, '"');
+}
+
+static void put_parameter(const struct binding *b, size_t i, struct kl_buf *out) {
+    if (b->params[i].n_tried > 0) {
+        kl_buf_puts(out, "\"UNKNOWN\"");
+    } else if (b->params[i].is_label) {
+        kl_buf_puts(out, kl_pg_is_array(b->types[i]) ? "\"ENUM[]\"" : "\"ENUM\"");
+    } else {
+        put_type(b->types[i], out);
+    }
 }
 
 static void add_columns(struct binding *b, const struct kl_sink_col *cols, size_t n) {
@@ -116,6 +136,9 @@ static enum kl_rc add_omitted(
 static enum kl_rc add_plan(struct binding *b, const struct kl_plan *p, bool is_last_step, struct kl_err *err) {
     if (is_last_step) {
         add_result(b, p);
+    }
+    for (size_t i = 0; p->inferred != NULL && i < b->n_params; i++) {
+        b->params[i].is_label |= p->inferred[i].is_label;
     }
     if (p->kind == KL_PLAN_INSERT) {
         KL_TRY(add_omitted(b, p->table, p->insert, err));
@@ -217,6 +240,38 @@ static void set_placeholders(struct binding *b, uint64_t as_of) {
     }
 }
 
+/* Responds to an error that may be due to an untyped parameter, as in `$1 + $2`, by giving the nearest one the next
+ * type that a client's value could have. Returns false if the error has another cause, or no type is left to try. */
+static bool guess_type(struct binding *b, struct kl_slice sql, const struct kl_err *err) {
+    const struct kl_type guesses[] = {KL_TYPE(BIGINT), KL_TYPE(TEXT)};
+    if (!b->may_guess || err->rc != KL_E_TYPE) {
+        return false;
+    }
+
+    /* The error is at an operator or a function's name, so the parameter usually follows it. */
+    size_t nearest = 0;
+    struct kl_lexer lexer;
+    struct kl_tok tok;
+    kl_sql__scan_init(&lexer, sql);
+    for (kl_sql__scan(&lexer, &tok); tok.kind != KL_TOK_END && tok.kind != KL_TOK_BAD; kl_sql__scan(&lexer, &tok)) {
+        uint64_t n;
+        if (tok.kind != KL_TOK_PARAM || !kl_parse_u64(kl_slice_from(tok.text, 1), &n) || n < 1 || n > b->n_params) {
+            continue;
+        }
+        const size_t n_tried = b->params[n - 1].n_tried;
+        if (n_tried > 0 ? n_tried < KL_LEN(guesses) : b->types[n - 1].id == KL_T_NULL) {
+            nearest = n;
+            if (kl_sql__tok_pos(&lexer, &tok) >= err->position) {
+                break;
+            }
+        }
+    }
+    if (nearest > 0) {
+        b->types[nearest - 1] = guesses[b->params[nearest - 1].n_tried++];
+    }
+    return nearest > 0;
+}
+
 /* Binds a statement, and infers the type of each parameter from its first use. */
 static enum kl_rc bind_statement(struct binding *b, struct kl_slice sql, struct kl_err *err) {
     const struct parameter_uses uses = scan_parameters(sql);
@@ -230,6 +285,13 @@ static enum kl_rc bind_statement(struct binding *b, struct kl_slice sql, struct 
         }
         kl_err_clear(err);
         return bind_steps(b, sql, true, err);
+    }
+
+    /* With guessed types, at least the statement's tables, columns and result are checked. */
+    for (int i = 0; rc != KL_OK && b->budget.rc == KL_OK && i < GUESSES_MAX && guess_type(b, sql, err); i++) {
+        kl_err_clear(err);
+        set_placeholders(b, uses.as_of);
+        rc = bind_steps(b, sql, true, err);
     }
 
     /* A type can only be wrong for another use of its parameter, so other statements save the time of this pass. */
@@ -264,7 +326,8 @@ static enum kl_rc bind_text(struct binding *b, struct kl_slice sql, struct kl_er
     }
     b->types = KL_ARENA_ARRAY(&b->arena, struct kl_type, b->n_params + 1);
     b->vals = KL_ARENA_ARRAY(&b->arena, struct kl_val, b->n_params + 1);
-    if (b->types == NULL || b->vals == NULL) {
+    b->params = KL_ARENA_ARRAY(&b->arena, struct parameter, b->n_params + 1);
+    if (b->types == NULL || b->vals == NULL || b->params == NULL) {
         return kl_fail_memory_limit(err);
     }
     for (size_t i = 0; i < b->n_params; i++) {
@@ -299,11 +362,14 @@ static enum kl_rc describe(
     }
     if (ns != NULL) {
         b.session.ns = kl_slice_str(ns);
+        b.may_guess = true;
     }
 
     struct kl_err problem = {0};
     enum kl_rc rc = bind_text(&b, sql, &problem);
-    if (rc != KL_OK && (b.budget.rc != KL_OK || rc == KL_E_TOO_LARGE)) {
+    /* The binder's own limits have the same code, but they are a permanent property of the SQL. */
+    const bool lacks_memory = rc == KL_E_TOO_LARGE && b.arena.charge != NULL && b.arena.charge->refused > 0;
+    if (rc != KL_OK && (b.budget.rc != KL_OK || lacks_memory)) {
         *err = problem;
         return rc;
     }
@@ -320,7 +386,7 @@ static enum kl_rc describe(
     kl_buf_puts(out, "{\"parameters\":[");
     for (size_t i = 0; i < b.n_params; i++) {
         kl_buf_puts(out, i > 0 ? "," : "");
-        put_type(b.types[i], out);
+        put_parameter(&b, i, out);
     }
     kl_buf_puts(out, "],\"columns\":[");
     kl_buf_slice(out, kl_buf_view(&b.columns));
