@@ -10,7 +10,8 @@
  * step took effect.
  *
  * Before a transaction commits, the server binds the listed requests in it, so that a file that breaks one is rolled
- * back (migrate_requests.h). */
+ * back (migrate_requests.h). If the file may break it, `breaking_at` records that no later than the change itself, so
+ * that a release script learns of it even if this process dies. */
 #include "cli/migrate_requests.h"
 
 #include <inttypes.h>
@@ -24,7 +25,11 @@
 #define CREATE_LEDGER                                                                                                  \
     "CREATE SHARED TABLE IF NOT EXISTS dba.migrations (version BIGINT PRIMARY KEY, name TEXT NOT NULL, "               \
     "checksum TEXT NOT NULL, steps INT NOT NULL, running_since TIMESTAMP, applied_at TIMESTAMP, "                      \
-    "applied_by TEXT DEFAULT CURRENT_USER()) WITH (ACCESS_LEVEL = 'DBA')"
+    "applied_by TEXT DEFAULT CURRENT_USER(), breaking_at TIMESTAMP) WITH (ACCESS_LEVEL = 'DBA')"
+#define FIND_BREAKING_COLUMN                                                                                           \
+    "SELECT 1 FROM information_schema.columns WHERE table_schema = 'dba' AND table_name = 'migrations' "               \
+    "AND column_name = 'breaking_at'"
+#define MARK_BREAKING "UPDATE dba.migrations SET breaking_at = now() WHERE version = %" PRId64
 #define INSERT_ROW "INSERT INTO dba.migrations (version, name, checksum, steps, applied_at) VALUES "
 /* Setting the statement timeout exempts the transaction from its own, which is shorter. */
 #define BEGIN_STEP "BEGIN; SELECT set_config('statement_timeout', current_setting('statement_timeout'), true)"
@@ -226,10 +231,13 @@ static void show_results(struct kl_cli *cli, const json_t *results) {
     }
 }
 
-/* Prints the line after which a release script must not return to the previous release. */
+/* Returns false for the database of `kalam dev` or --check, which no earlier release uses. */
+static bool has_releases(const struct runner *r) {
+    return r->cli->options.project.command == KL_PROJECT_MIGRATE && !r->cli->options.project.check;
+}
+
 static void report_breaking(const struct runner *r, const struct kl_migration *m, const char *extent) {
-    const struct kl_project_options *o = &r->cli->options.project;
-    if (o->command == KL_PROJECT_MIGRATE && !o->check) {
+    if (has_releases(r)) {
         kl_project__log(
             r->cli, "breaking", "%s was applied%s, so earlier releases may no longer work", m->name, extent);
     }
@@ -356,6 +364,12 @@ static enum outcome run_transaction(struct runner *r, const struct kl_migration 
     if (outcome == DONE) {
         outcome = check_requests(r, true);
     }
+    if (outcome == DONE && has_releases(r) && (m->allow_breaking || r->requests.n_broken > 0)) {
+        /* Deferred triggers must still run with the file's role. */
+        kl_autofree char *mark =
+            kl_xprintf("SET CONSTRAINTS ALL IMMEDIATE; " KL_MIGRATE_AS_LOGIN MARK_BREAKING, m->version);
+        outcome = run_sql(r, kl_slice_str(mark));
+    }
     if (outcome == DONE) {
         outcome = run_sql(r, KL_S("COMMIT"));
         json_array_extend(results, r->reply.results);
@@ -454,6 +468,19 @@ static bool is_outcome_unknown(const struct kl_reply *reply) {
     return false;
 }
 
+/* Records in the row of a no-transaction file that it is breaking. Returns false after reporting an error. */
+static bool mark_breaking(struct runner *r, const struct kl_migration *m) {
+    return !has_releases(r) || kl_project__execute(r->cli, MARK_BREAKING, m->version) >= 0;
+}
+
+/* Checks the listed requests for a step, and marks the file if a break has taken effect or is about to commit. */
+static enum outcome check_step(struct runner *r, const struct kl_migration *m, bool in_transaction) {
+    const size_t n_broken = r->requests.n_broken;
+    const enum outcome outcome = check_requests(r, in_transaction);
+    const bool stays = outcome == DONE || !in_transaction;
+    return stays && r->requests.n_broken > n_broken && !mark_breaking(r, m) ? NOT_SENT : outcome;
+}
+
 /* Runs a block, and checks the listed requests before its last statement, which ends it. */
 static enum outcome run_block(struct runner *r, const struct kl_migration *m, struct kl_slice text, json_t *results) {
     size_t last = 0;
@@ -467,7 +494,7 @@ static enum outcome run_block(struct runner *r, const struct kl_migration *m, st
         json_array_extend(results, r->reply.results);
     }
     if (outcome == DONE && !kl_slice_ieq_str(verb, "rollback") && !kl_slice_ieq_str(verb, "abort")) {
-        outcome = check_requests(r, true);
+        outcome = check_step(r, m, true);
     }
     if (outcome == DONE) {
         outcome = run_text(r, m, end);
@@ -506,7 +533,7 @@ static enum outcome run_statement(
         outcome = outcome == DONE ? run_text(r, m, text) : outcome;
         if (outcome == DONE) {
             json_array_extend(results, r->reply.results);
-            outcome = check_requests(r, true);
+            outcome = check_step(r, m, true);
             outcome = outcome == DONE ? run_sql(r, KL_S("COMMIT")) : outcome;
         }
         /* Only the server knows what a transaction supports. An unrelated error of these classes will occur again. */
@@ -553,7 +580,7 @@ static enum outcome run_step(struct runner *r, const struct kl_migration *m, boo
 
 /* Checks the listed requests after a step that has taken effect. Returns false after reporting an error. */
 static bool check_after_step(struct runner *r, const struct kl_migration *m) {
-    const enum outcome outcome = check_requests(r, false);
+    const enum outcome outcome = check_step(r, m, false);
     if (outcome == REJECTED) {
         show_rejection(r, m);
     }
@@ -575,6 +602,10 @@ static bool claim_and_run(struct runner *r, const struct kl_migration *m) {
         "UPDATE dba.migrations SET running_since = now()" WHERE_STEP
         " AND ltrim(name, '0') = '%s' AND running_since IS NULL",
         m->version, r->steps, m->name + strspn(m->name, "0"));
+    if (claimed > 0 && m->allow_breaking && !mark_breaking(r, m)) {
+        finish_step(r, m, false, false);
+        return false;
+    }
 
     for (; claimed > 0 && r->steps < m->n_steps; r->steps++) {
         bool is_checked = false;
@@ -586,7 +617,7 @@ static bool claim_and_run(struct runner *r, const struct kl_migration *m) {
         }
         const bool passes = outcome == DONE && (is_checked || check_after_step(r, m));
         if (outcome == DONE && r->requests.n_broken > n_broken && r->steps + 1 < m->n_steps) {
-            report_breaking(r, m, " in part"); /* a run that resumes the file no longer sees these entries break */
+            report_breaking(r, m, " in part");
         }
         claimed = finish_step(r, m, outcome == DONE, passes && r->steps + 1 < m->n_steps);
         if (!passes) {
@@ -648,8 +679,21 @@ static bool apply_file(struct runner *r) {
     return ok;
 }
 
+/* Creates the ledger, or adds the column that version 0.1.0 lacks. That version names the columns that it writes. */
+static bool prepare_ledger(struct kl_cli *cli) {
+    if (kl_project__execute(cli, CREATE_LEDGER) < 0) {
+        return false;
+    }
+    /* An ALTER that changes nothing could still wait for another runner's transaction. */
+    const int64_t n_found = kl_project__execute(cli, FIND_BREAKING_COLUMN);
+    if (n_found != 0) {
+        return n_found > 0;
+    }
+    return kl_project__execute(cli, "ALTER TABLE dba.migrations ADD COLUMN IF NOT EXISTS breaking_at TIMESTAMP") >= 0;
+}
+
 static bool start_runner(struct runner *r) {
-    bool ok = kl_migrations_init(&r->list, r->cli) && kl_project__execute(r->cli, CREATE_LEDGER) >= 0 && read_ledger(r);
+    bool ok = kl_migrations_init(&r->list, r->cli) && prepare_ledger(r->cli) && read_ledger(r);
     if (ok) {
         report_blank(r);
     }
@@ -698,18 +742,13 @@ static bool resolve(struct kl_cli *cli, bool done) {
 
 /* Records the pending files up to the one with this name or path, in one statement and without running them. */
 static bool baseline(struct runner *r, const char *path) {
-    const char *slash = strrchr(path, '/'), *name = slash != NULL ? slash + 1 : path;
-    size_t last = 0;
-    while (last < r->list.n && strcmp(r->list.files[last].name, name) != 0) {
-        last++;
+    const struct kl_migration *found = kl_migrations_find(&r->list, r->cli, path);
+    if (found == NULL) {
+        return false;
     }
-    if (last == r->list.n) {
-        const char *hint =
-            "Name the last file whose changes the database has. \"kalam migrate status\" lists the files.";
-        return kl_project__fail(r->cli, hint, "migration \"%s\" does not exist, or is blank", name);
-    }
+    const size_t last = (size_t)(found - r->list.files);
     if (last < r->applied) {
-        kl_project__log(r->cli, "migrate", "%s is already applied", name);
+        kl_project__log(r->cli, "migrate", "%s is already applied", found->name);
         return true;
     }
     if (r->applied < r->n_recorded) {
@@ -729,6 +768,23 @@ static bool baseline(struct runner *r, const char *path) {
         kl_project__log(r->cli, "marked", "%s", r->list.files[i].name);
     }
     return ok;
+}
+
+/* Prints the breaking migrations, including those of later releases. Release scripts compare these lines. */
+static bool show_breaking(struct kl_cli *cli) {
+    const int64_t n_found = kl_project__execute(cli, FIND_BREAKING_COLUMN);
+    if (n_found <= 0) {
+        return n_found == 0;
+    }
+    json_auto_t *rows = kl_project__rows(cli,
+        "SELECT name, breaking_at::text AS time FROM dba.migrations WHERE breaking_at IS NOT NULL ORDER BY version");
+    json_t *row;
+    size_t i;
+    json_array_foreach(rows, i, row) {
+        kl_project__log(
+            cli, "breaking", "%s was applied at %s", kl_project__text(row, "name"), kl_project__text(row, "time"));
+    }
+    return rows != NULL;
 }
 
 /* Prints the state of each file. It does not create the ledger, so it changes nothing. */
@@ -751,7 +807,7 @@ static bool show_status(struct kl_cli *cli) {
     if (ok && r.applied > r.list.n) {
         kl_project__log(cli, "migrate", "the database is newer than these files");
     }
-    ok = ok && check_order(&r);
+    ok = ok && show_breaking(cli) && check_order(&r);
     kl_migrations_deinit(&r.list);
     return ok;
 }

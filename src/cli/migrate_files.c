@@ -361,3 +361,15 @@ bool kl_migrate__new(struct kl_cli *cli, const char *name) {
     kl_migrations_deinit(&list);
     return ok;
 }
+
+struct kl_migration *kl_migrations_find(const struct kl_migrations *list, struct kl_cli *cli, const char *path) {
+    const char *slash = strrchr(path, '/'), *name = slash != NULL ? slash + 1 : path;
+    for (size_t i = 0; i < list->n; i++) {
+        if (strcmp(list->files[i].name, name) == 0) {
+            return &list->files[i];
+        }
+    }
+    const char *hint = "\"kalam migrate status\" lists the files.";
+    kl_project__fail(cli, hint, "migration \"%s\" does not exist, or is blank", name);
+    return NULL;
+}

@@ -12,8 +12,6 @@
     "SELECT id, kind, namespace_id, name, sql, repeats, description FROM pg_catalog.kalam_allowed_requests()"
 enum { ID, KIND, NAMESPACE, NAME, SQL, REPEATS, DESCRIPTION };
 
-/* The file may have changed these settings. The rollback that ends the check restores them. */
-#define AS_LOGIN "SET LOCAL ROLE NONE; SET LOCAL kalam.users = 'own'; "
 #define UNDEFINED_FUNCTION "42883"
 #define SQL_SHOWN_BYTES 200
 
@@ -73,6 +71,13 @@ static bool contains(const json_t *array, const char *text) {
     return false;
 }
 
+/* Returns true if a parameter of the type `now` accepts the values of the type `old`. A label is a string. */
+static bool accepts_values(const char *now, const char *old) {
+    const size_t len = strlen("ENUM");
+    const bool became_text = strncmp(old, "ENUM", len) == 0 && strncmp(now, "TEXT", len) == 0;
+    return became_text ? strcmp(now + len, old + len) == 0 : strcmp(now, old) == 0;
+}
+
 /* Returns the reason why a request that worked is broken now, or NULL if it is not. The caller frees it. */
 static char *compare_descriptions(const char *old_text, const char *new_text) {
     if (strcmp(old_text, new_text) == 0) {
@@ -85,7 +90,7 @@ static char *compare_descriptions(const char *old_text, const char *new_text) {
 
     const json_t *old = json_object_get(before, "parameters"), *now = json_object_get(after, "parameters");
     for (size_t i = 0; i < json_array_size(old); i++) {
-        if (strcmp(field(old, i), field(now, i)) != 0) {
+        if (!accepts_values(field(now, i), field(old, i))) {
             return kl_xprintf("parameter $%zu has changed from %s to %s", i + 1, field(old, i), field(now, i));
         }
     }
@@ -144,7 +149,7 @@ static char *entry_name(const json_t *row) {
 }
 
 /* Returns the rows that bind, in a new array. The first call names the allowed statements that do not, because a
- * request can work although it does not bind: the values of its parameters may determine their types. */
+ * request can work although it does not bind: its parameters may need values of types that the server has not tried. */
 static json_t *select_working(struct kl_listed_requests *l, const json_t *rows) {
     json_t *working = json_array(), *row;
     size_t i;
@@ -215,7 +220,7 @@ static bool find_reason(struct query *q, const json_t *old, const json_t *now, c
 
 /* Maps the name of each broken entry in `broken` to the row and reason of its first broken request. */
 static bool find_broken(struct query *q, json_t *broken) {
-    if (!run(q, AS_LOGIN REQUESTS)) {
+    if (!run(q, KL_MIGRATE_AS_LOGIN REQUESTS)) { /* the rollback that ends the check restores the settings */
         return false;
     }
     json_auto_t *current = index_rows(rows_of(q));
@@ -329,16 +334,11 @@ bool kl_listed_requests_init(struct kl_listed_requests *l, struct kl_cli *cli, s
     const struct kl_project_options *o = &cli->options.project;
     *l = (struct kl_listed_requests){.cli = cli, .working = json_object()};
     for (size_t i = 0; i < o->n_breaking; i++) {
-        const char *slash = strrchr(o->breaking[i], '/'), *name = slash != NULL ? slash + 1 : o->breaking[i];
-        size_t at = 0;
-        while (at < files->n && strcmp(files->files[at].name, name) != 0) {
-            at++;
+        struct kl_migration *m = kl_migrations_find(files, cli, o->breaking[i]);
+        if (m == NULL) {
+            return false;
         }
-        if (at == files->n) {
-            const char *hint = "\"kalam migrate status\" lists the files.";
-            return kl_project__fail(cli, hint, "migration \"%s\" does not exist, or is blank", name);
-        }
-        files->files[at].allow_breaking = true;
+        m->allow_breaking = true;
     }
     if (o->prune || o->will_prune) {
         l->retained = kl_migrate__allow_file_entries(cli);

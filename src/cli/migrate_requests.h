@@ -6,6 +6,9 @@
 #include "cli/project.h"
 #include "client/migration.h"
 
+/* Undoes, until the end of the transaction, the settings with which a file may have changed its identity. */
+#define KL_MIGRATE_AS_LOGIN "SET LOCAL ROLE NONE; SET LOCAL kalam.users = 'own'; "
+
 /* The requests that older clients can send to the database. */
 struct kl_listed_requests {
     struct kl_cli *cli;

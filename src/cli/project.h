@@ -110,6 +110,8 @@ struct kl_migrations {
 bool kl_migrations_init(struct kl_migrations *list, struct kl_cli *cli);
 /* Frees the files. */
 void kl_migrations_deinit(struct kl_migrations *list);
+/* Returns the file with this name or path, or NULL after reporting an error. */
+struct kl_migration *kl_migrations_find(const struct kl_migrations *list, struct kl_cli *cli, const char *path);
 /* Returns the SHA-256 of the first `n_steps` steps in hexadecimal, ignoring carriage returns. The caller frees it. */
 char *kl_migrate__checksum(const struct kl_migration *m, size_t n_steps);
 /* Appends a part of the file's text, and replaces each :'NAME' with that environment variable as a literal. */

@@ -15,14 +15,6 @@ say() {
     printf '%s\n' "$*" || true
 }
 
-# Copies the output of `kalam migrate`, and logs the breaking migrations. Other lines can contain secrets.
-log_breaking() {
-    while IFS= read -r line; do
-        case $line in 'breaking '*' was applied'*) say "$line" >>"$log" ;; esac
-        say "$line"
-    done
-}
-
 # Makes a release's backend, page and proxy configuration the active ones. Fails if the proxy or the backend does.
 # Each step checks its status, because `set -e` does not apply in a condition.
 switch_to() {
@@ -80,13 +72,12 @@ for option; do
     *) echo "Unknown option $option" >&2 && exit 2 ;;
     esac
 done
-# The log belongs to the previous release, so that it also has the migrations of earlier attempts to replace it.
-log=$previous/later-migrations.log
 trap '' HUP INT PIPE # From here on, an interruption could leave a release active that does not work.
-rm -f .migrated # A pipeline hides the status of its first command.
 # shellcheck source=/dev/null disable=SC2086 # the options are meant to be split
-(set -a && . $variables && kalam migrate $options && touch .migrated) | log_breaking
-[ -e .migrated ] || exit 1
+(set -a && . $variables && kalam migrate $options) || exit 1
+# A release can be returned to if the database has had no further breaking migration since it saved this list.
+kalam migrate status >migrations.status
+touch "$previous/migrations.status"
 kalam --file deploy/backups.sql
 
 # An open page loads its lazy components from the active release, which therefore also gets the hashed assets of the
@@ -105,7 +96,7 @@ if ! switch_to "$PWD"; then
     say "The release did not start. See: journalctl ${failed:-}" >&2
     if [ "$previous" = "$PWD" ]; then
         say 'There is no previous release to return to.' >&2
-    elif breaking=$(grep -s '^breaking .* was applied' "$log"); then
+    elif breaking=$(grep '^breaking ' migrations.status | grep -vxFf "$previous/migrations.status"); then
         say "$breaking" >&2
         say 'The failed release stays active, because the previous one may not work after a breaking migration.' >&2
         say "Release a fix, or return anyway with: sh $previous/deploy/activate.sh" >&2
@@ -120,7 +111,6 @@ if ! switch_to "$PWD"; then
     fi
     exit 1
 fi
-rm -f later-migrations.log # This release works with all migrations so far.
 
 # Keep the assets of the last five releases that have worked.
 cp assets.tar "$archives/$(basename "$PWD").tar"

@@ -37,6 +37,14 @@ ALLOW STATEMENT app.past AS 'SELECT name FROM devices WHERE id = $1 AS OF $2';
 CREATE SEQUENCE app.tickets;
 CREATE USER TABLE app.visits (id SERIAL PRIMARY KEY, ticket BIGINT DEFAULT nextval('app.tickets'));
 ALLOW INSERT () ON app.visits;
+CREATE TYPE app.state AS ENUM ('new');
+CREATE USER TABLE app.items (id INT PRIMARY KEY, code TEXT UNIQUE, kind TEXT, state app.state, extra INT, n INT, tag TEXT);
+ALLOW INSERT (id, code, state), UPDATE (extra), DELETE ON app.items;
+ALLOW STATEMENT app.of_kind AS 'SELECT id FROM items WHERE kind = $1';
+ALLOW STATEMENT app.of_tags AS 'SELECT id FROM items WHERE tag = ANY($1)';
+ALLOW STATEMENT app.sum AS 'SELECT $1 + $2 AS total, -$3, $4 * $5, n FROM items WHERE id = $6';
+CREATE USER TABLE app.cards (id INT PRIMARY KEY, name TEXT, credits INT);
+ALLOW INSERT (id, name, credits), UPDATE (name, credits) ON app.cards;
 ALLOW STATEMENT app.invalid AS 'SELECT missing FROM rooms';`;
 
 async function setup(t: TestContext, existing?: Server) {
@@ -62,7 +70,8 @@ async function setup(t: TestContext, existing?: Server) {
     assert.equal(Number(await root.value('SELECT count(*) FROM dba.migrations')), 1);
     return output;
   }
-  return { ...p, server, root, rejects };
+  const breakingFiles = async () => (await p.run('kalam migrate status')).match(/(?<=^breaking )\S+/gm) ?? [];
+  return { ...p, server, root, rejects, breakingFiles };
 }
 
 test('a file that breaks a listed request is rolled back', async (t) => {
@@ -77,6 +86,8 @@ test('a file that breaks a listed request is rolled back', async (t) => {
     'skipped  app.invalid cannot be checked: column "missing" does not exist',
   ]);
 
+  await p.root.all(`REVOKE ALL ON app.cards FROM PUBLIC;
+    GRANT SELECT, INSERT (id, name), UPDATE (name) ON app.cards TO authenticated`);
   const replace = `DROP FUNCTION app.add;`;
   const cases: [string, RegExp][] = [
     ['REVOKE SELECT ON app.messages FROM authenticated', /auto_list.*: .*SELECT privilege/],
@@ -89,6 +100,19 @@ test('a file that breaks a listed request is rolled back', async (t) => {
     ['ALTER TABLE app.log ADD size INT NOT NULL', /app.upload: it inserts no value for app.log.size/],
     ['REVOKE ALL ON SEQUENCE app.visits_id_seq FROM authenticated', /ON app.visits: .*sequence visits_id_seq/],
     ['REVOKE ALL ON SEQUENCE app.tickets FROM authenticated', /ON app.visits: .*sequence tickets/],
+    ['ALTER TABLE app.items RENAME code TO slug', /ALLOW DELETE ON app.items: .*"code"/],
+    [
+      `REVOKE ALL ON app.items FROM PUBLIC;
+       GRANT SELECT, UPDATE, DELETE, INSERT (id, code, state) ON app.items TO authenticated`,
+      /^breaking ALLOW INSERT.* ON app.items: .*$/,
+    ],
+    ['REVOKE UPDATE (name) ON app.cards FROM authenticated', /ALLOW UPDATE.* ON app.cards/],
+    ['REVOKE INSERT (name) ON app.cards FROM authenticated', /ALLOW INSERT.* ON app.cards/],
+    ['ALTER TABLE app.items ALTER kind TYPE app.state USING NULL', /app.of_kind: parameter \$1 .* from TEXT to ENUM/],
+    ['ALTER TABLE app.items ALTER tag TYPE app.state USING NULL', /app.of_tags: parameter \$1 .* to ENUM\[]/],
+    ['ALTER TABLE app.cards ALTER name TYPE app.state USING NULL', /ON app.cards: parameter .* from TEXT to ENUM/],
+    ['ALTER TABLE app.items DROP n', /app.sum: .*"n"/],
+    ['ALTER TABLE app.items ALTER n TYPE TEXT', /app.sum: result column "n" has changed/],
     ['DROP ALLOWED STATEMENT app.upload', /app.upload: the entry was dropped/],
     [
       "DROP ALLOWED STATEMENT app.ranked; ALLOW STATEMENT app.ranked AS 'SELECT id FROM log WHERE rank IN ($1)'",
@@ -114,6 +138,7 @@ test('a file that breaks a listed request is rolled back', async (t) => {
     `${replace} ${create('a INT, b INT DEFAULT 0, c INT DEFAULT 0')} ALLOW CALL app.add(a, b, c);
      ALTER TABLE app.log ADD size INT NOT NULL DEFAULT 0; ALTER TABLE app.tags ADD color TEXT;
      ALLOW INSERT (color), UPDATE (color) ON app.tags RETURNING;
+     ALTER TABLE app.items ALTER state TYPE TEXT;
      DROP ALLOWED STATEMENT app.invalid; DROP ALLOWED STATEMENT app.everything;
      ALLOW STATEMENT app.renamed AS 'SELECT  *  FROM rooms, log';
      ${AMBIGUOUS} ALTER TABLE app.messages RENAME title TO subject;`,
@@ -144,6 +169,34 @@ test('allow-breaking and pruning turn errors into warnings', async (t) => {
   assert.match(await p.run('kalam migrate --allow-breaking migrations/3_option.sql'), isBreaking('3_option.sql'));
   p.write('migrations/4_directive.sql', '-- not /* nested\n/**/-- kalam: allow-breaking\nDROP TABLE app.tags');
   assert.match(await p.run('kalam migrate'), isBreaking('4_directive.sql'));
+  assert.deepEqual(await p.breakingFiles(), ['2_next.sql', '3_option.sql', '4_directive.sql']);
+});
+
+test('a ledger of version 0.1.0 learns which files are breaking, even if they change their role', async (t) => {
+  const p = await setup(t);
+  await p.root.all("ALTER TABLE dba.migrations DROP breaking_at; CREATE USER 'ann'");
+  assert.deepEqual(await p.breakingFiles(), []);
+  p.write('migrations/allowed.sql', `${GENERATED}one_ba9876543210 AS 'SELECT 1';`);
+  p.write(NEXT, `${AMBIGUOUS} SET ROLE ann;`);
+  await p.run('kalam migrate --will-prune');
+
+  // The run that completes a file no longer sees the entries that its first step has broken.
+  await p.root.ok(`${GENERATED}old_111111111111 AS 'SELECT body FROM app.messages'`);
+  p.write('migrations/3_steps.sql', `${STEPWISE}ALTER TABLE app.messages DROP body; SELECT missing;`);
+  await p.run('kalam migrate --will-prune', 1);
+  p.write('migrations/3_steps.sql', `${STEPWISE}ALTER TABLE app.messages DROP body; SELECT 1;`);
+  p.write('migrations/4_declared.sql', `${STEPWISE}-- kalam: allow-breaking\nSELECT 1;`);
+  p.write('migrations/5_safe.sql', `${STEPWISE}ALTER TABLE app.tags ADD color TEXT;`);
+  await p.run('kalam migrate --will-prune');
+  assert.deepEqual(await p.breakingFiles(), ['2_next.sql', '3_steps.sql', '4_declared.sql']);
+});
+
+test('an entry that exceeds a limit of the binder does not block migrations', async (t) => {
+  const p = await setup(t);
+  const cube = `CUBE (${Array(12).fill('id')}), CUBE (title)`;
+  await p.root.ok(`ALLOW STATEMENT app.huge AS 'SELECT count(*) FROM rooms GROUP BY ${cube}'`);
+  p.write(NEXT, 'DROP ALLOWED STATEMENT app.huge');
+  assert.match(await p.run('kalam migrate'), /^skipped +app.huge cannot be checked: .*grouping sets/m);
 });
 
 async function checkSteps(t: TestContext, server?: Server) {
@@ -161,12 +214,14 @@ async function checkSteps(t: TestContext, server?: Server) {
   assert.match(rolledBack, /Statement 6 of 2_next.sql was rolled back/);
   assert.doesNotMatch(rolledBack, /was applied/);
   assert.equal(await steps(), 5);
+  assert.deepEqual(await p.breakingFiles(), []);
 
   p.write(NEXT, `${safe} DO $$ BEGIN ${AMBIGUOUS} END $$; ALTER TABLE app.tags ADD b INT;`);
   const output = await p.run('kalam migrate', 1);
   assert.match(output, /ambiguous[^]*Statement 6 .* stays applied/);
   assert.match(output, /^breaking 2_next.sql was applied in part/m);
   assert.equal(await steps(), 6);
+  assert.deepEqual(await p.breakingFiles(), ['2_next.sql']);
   return p;
 }
 
