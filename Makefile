@@ -13,6 +13,8 @@ ifeq ($(OPTIMIZE),1)
 PRESET := optimized
 export KALAMDB_BUILD := build/optimized
 endif
+# These targets use what they have built, even if the environment names another build for the tests.
+cluster bench bench-page package: export KALAMDB_BUILD := build/$(PRESET)
 
 .PHONY: help setup build run cluster debug check test test-long qualify test-sanitize sdk generate docs docs-serve \
     bench bench-page fuzz coverage fmt package release test-packages test-chart install clean

@@ -2,7 +2,11 @@
 # bench.sh [NAME [ARGUMENT...]]: installs what a benchmark needs, builds it and runs it. See bench/README.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-preset=$(basename "${KALAMDB_BUILD:-build/release}")
+case ${KALAMDB_BUILD:-build/release} in
+build/release | "$PWD/build/release") preset=release ;;
+build/optimized | "$PWD/build/optimized") preset=optimized ;;
+*) echo "KALAMDB_BUILD must be build/release or build/optimized for a benchmark" >&2 && exit 2 ;;
+esac
 export KALAMDB_BUILD=$PWD/build/$preset PATH=$PWD/build/deps/bin:$PWD/node_modules/.bin:$PATH
 name=${1:-sql}
 arguments=("${@:2}")
