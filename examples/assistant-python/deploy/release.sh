@@ -4,11 +4,12 @@
 set -eu
 cd "$(dirname "$0")/.."
 
-server='' check_option='' migrate_options=''
+server='' check_options='' migrate_options=''
 for argument; do
     case $argument in
-    --out-of-order | --prune | --allow-breaking=*) migrate_options="$migrate_options $argument" ;;
-    --ignore-dev) check_option=$argument ;;
+    --out-of-order | --prune) migrate_options="$migrate_options $argument" ;;
+    --allow-breaking=*) migrate_options="$migrate_options $argument" check_options="$check_options $argument" ;;
+    --ignore-dev) check_options="$check_options $argument" ;;
     -*) echo "Unknown option $argument" >&2 && exit 2 ;;
     *) server=$argument ;;
     esac
@@ -19,10 +20,11 @@ if grep -n '^[^#]*\(app\|smtp\)\.example\.com' deploy/Caddyfile deploy/server.to
     exit 1
 fi
 
-# The check finds the SQL that production would reject, and the page's types find such writes and calls. Both run, so
+# The check finds the SQL that production would reject, and the page's types find undeclared queries. Both run, so
 # that one attempt names every problem. Without KALAMDB_URL, the page connects to its own origin.
 status=0
-kalam migrate --check ${check_option:+"$check_option"} || status=1
+# shellcheck disable=SC2086 # the options are meant to be split
+kalam migrate --check $check_options || status=1
 (cd web && npm install --no-audit --no-fund && KALAMDB_URL='' npm run build) || status=1
 if [ $status != 0 ]; then
     echo 'Nothing was released. Fix the errors above.' >&2

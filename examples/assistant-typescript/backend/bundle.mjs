@@ -1,7 +1,7 @@
 // Bundles the backend and its packages into dist/main.mjs, so that the server needs no `npm install`. As in development,
 // it is an ES module, and `import.meta` describes each source file, so that paths relative to that file keep working.
 import { readFile } from 'node:fs/promises';
-import { relative } from 'node:path';
+import { relative, resolve } from 'node:path';
 import { build, transform } from 'esbuild';
 
 /** Replaces `import.meta` in one of the project's own files. */
@@ -18,7 +18,14 @@ async function keepLocation({ path }) {
     banner: `import * as __path from 'node:path';
       import * as __url from 'node:url';
       const __file = __path.join(import.meta.dirname, ${JSON.stringify(relative('dist', path))});
-      const __meta = { url: __url.pathToFileURL(__file).href, filename: __file, dirname: __path.dirname(__file) };`,
+      const __href = __url.pathToFileURL(__file).href;
+      const __meta = {
+        url: __href,
+        filename: __file,
+        dirname: __path.dirname(__file),
+        main: ${path === resolve('main.ts')},
+        resolve: (name) => import.meta.resolve(name.startsWith('.') ? new URL(name, __href).href : name),
+      };`,
   });
   return { contents: code };
 }

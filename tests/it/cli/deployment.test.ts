@@ -96,6 +96,14 @@ test('a failed release stays active after a breaking migration, even that of an 
   const add = { ...drop, 'migrations/3_add.sql': 'ALTER TABLE notes ADD title TEXT;' };
   assert.match(await release('four', { ...add, 'migrations/4_key.sql': "SELECT 'sec' || 'ret-key'" }), /secret-key/);
   await p.run('grep -r secret-key opt', 1);
+
+  // The database knows a breaking migration that the script has not applied.
+  const manual = { ...add, 'migrations/4_key.sql': "SELECT 'sec' || 'ret-key'" };
+  const file = { 'migrations/5_manual.sql': '-- kalam: allow-breaking\nALTER TABLE notes DROP title;' };
+  p.write('opt/assistant/four/migrations/5_manual.sql', file['migrations/5_manual.sql']);
+  await p.run('cd opt/assistant/four && kalam migrate');
+  const output = await release('five', { ...manual, ...file, silent: '' }, 1);
+  assert.match(output, /journalctl.*\nbreaking 5_manual.* was applied.*\n.* stays active/);
 });
 
 test('the check names the settings that differ in production, without their values', async (t) => {
@@ -135,6 +143,35 @@ test('the check names the settings that differ in production, without their valu
   await p.run('kalam migrate --check');
 });
 
+test("the check compares the effective modes of users' statements", async (t) => {
+  const p = createProject(t, { 'migrations/1_start.sql': 'SELECT 1;', 'queries.ts': '' });
+  const [queries, listed] = ['queries.allowed = ["queries.ts"]', 'security.user_statements = "listed"'];
+  const supabase = 'supabase.enabled = true';
+  const cases: [string, string, RegExp?][] = [
+    [queries, '', /only listed statements in development, but any SQL/],
+    ['', listed, /any SQL in development, but only listed/],
+    [`server.${supabase}`, supabase, /any SQL in development, but only listed/],
+    [`server.${supabase}`, `${supabase}\nsupabase.user_sql = true`],
+    [`${queries}\nserver.${supabase}`, supabase],
+    [`${queries}\ndev.server.${listed}`, ''],
+  ];
+  for (const [development, production, error] of cases) {
+    p.write('kalam.toml', `${development}\ndev.server.supabase.publishable_key = "key"`);
+    p.write('deploy/server.toml', production);
+    await p.run(development.includes(queries) ? 'kalam allow' : 'rm -f migrations/allowed.sql');
+    const output = await p.run('kalam migrate --check', error ? 1 : 0);
+    assert.match(output, error ?? /1_start.sql/);
+  }
+});
+
+test('make packages the build that it has made', async (t) => {
+  const p = createProject(t, { 'scripts/package.sh': '#!/bin/sh\necho $KALAMDB_BUILD', 'scripts/setup.sh': '' });
+  const make = `KALAMDB_BUILD=build/asan MAKEFLAGS= make -sf ${resolve(import.meta.dirname, '../../../Makefile')}`;
+  await p.run('touch scripts/build.sh && chmod +x scripts/*');
+  assert.equal(await p.run(`${make} package OPTIMIZE=0`), 'build/release\n');
+  assert.equal(await p.run(`${make} package OPTIMIZE=1`), 'build/optimized\n');
+});
+
 test('a release serves the assets of the five working releases before it', async (t) => {
   const { p, release } = await createMachine(t);
   const assets = (name: string) => ({ [`web/dist/assets/${name}.js`]: '', 'web/dist/assets/unhashed': name });
@@ -164,11 +201,11 @@ test('a released backend is an ES module that finds its files as in development'
     'main.ts': `import { readFile } from 'node:fs/promises';
       import { texts } from './topics/faq';
       import legacy from './legacy.cjs';
-      console.log(await readFile('prompt.md', 'utf8'), ...texts, legacy);`,
+      console.log(await readFile('prompt.md', 'utf8'), ...texts, legacy, import.meta.main);`,
     'topics/faq.ts': `import { readFileSync } from 'node:fs';
-      const { dirname, url } = import.meta;
-      const paths: (URL | string)[] = [new URL('./faq.md', url), dirname + '/faq.md'];
-      export const texts = paths.map((path) => readFileSync(path, 'utf8'));`,
+      const { dirname, url, resolve, main } = import.meta;
+      const paths: (URL | string)[] = [new URL('./faq.md', url), dirname + '/faq.md', new URL(resolve('./faq.md'))];
+      export const texts = [...paths.map((path) => readFileSync(path, 'utf8')), main];`,
     'legacy.cjs': "module.exports = require('node:path').basename('/a/legacy');",
     'prompt.md': 'prompt',
     'topics/faq.md': 'faq',
@@ -178,11 +215,13 @@ test('a released backend is an ES module that finds its files as in development'
   }
   // The stand-ins skip the installation, the page, the type check and the check of the migrations.
   p.write('bin/npm', '#!/bin/sh\n[ "$1" = install ] || [ ! -e bundle.mjs ] || node bundle.mjs');
-  p.write('bin/kalam', '#!/bin/sh');
+  p.write('bin/kalam', '#!/bin/sh\necho "$@" >../arguments');
   assert.match(p.read('app/backend/package.json'), /"build": "tsc && node bundle.mjs"/);
   await p.run(`chmod +x bin/* && PATH=$PWD/bin:$PATH && mkdir release app/web/dist && cd app &&
     ln -s ${resolve(import.meta.dirname, '../../../node_modules')} backend/node_modules &&
-    sed -i s/example.com/example.org/ deploy/* && sh deploy/release.sh &&
+    sed -i s/example.com/example.org/ deploy/* &&
+    sh deploy/release.sh --allow-breaking=2_drop.sql --prune --ignore-dev &&
     cd .. && tar xf app/release.tar.gz -C release && rm -r app`);
-  assert.equal(await p.run('cd release && sh deploy/backend.sh start'), 'prompt faq faq legacy\n');
+  assert.equal(await p.run('cd release && sh deploy/backend.sh start'), 'prompt faq faq faq false legacy true\n');
+  assert.equal(p.read('arguments'), 'migrate --check --allow-breaking=2_drop.sql --ignore-dev\n');
 });
