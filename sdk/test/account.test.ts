@@ -142,6 +142,34 @@ test('watched rows stay visible when an anonymous user signs up', async (t) => {
   await eventually(() => assert.deepEqual([client.currentUser(), watch.getSnapshot().rows], [null, []]));
 });
 
+test('no tab is logged out if the old session is rejected before the response to a new password arrives', async (t) => {
+  await server.root().ok(`CREATE USER cat WITH PASSWORD '${password}'`);
+  const storage = createStorage();
+  await connect(t, { storage }).login({ user: 'cat', password });
+  const tabs = [connect(t, { storage }), connect(t, { storage })];
+  const users = new Set<string | undefined>();
+  for (const tab of tabs) {
+    tab.onUser((user) => users.add(user?.id));
+  }
+
+  const { fetch } = globalThis;
+  const rejected = new Set<Response>();
+  let queries: Promise<unknown>[] = [];
+  t.mock.method(globalThis, 'fetch', async (...call: Parameters<typeof fetch>) => {
+    const response = await fetch(...call);
+    if (response.url.endsWith('/refresh')) {
+      rejected.add(response);
+    } else if (response.url.endsWith('/password')) {
+      queries = tabs.map(me);
+      await eventually(() => assert.ok(rejected.size >= tabs.length));
+      await sleep(50); // lets the tabs read those responses
+    }
+    return response;
+  });
+  await tabs[0].changePassword(password, 'Another-One-8!');
+  assert.deepEqual([await Promise.all(queries), [...users], storage.items.size], [['cat', 'cat'], ['cat'], 1]);
+});
+
 test('loginAnonymously() reuses a session, also while offline, and replaces one that is rejected', async (t) => {
   const config = { 'auth.allow_anonymous': true };
   const first = await Server.start({ config });

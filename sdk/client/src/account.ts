@@ -6,7 +6,7 @@
 import { timeLeft, type AuthCredentials, type Credentials } from './auth.js';
 import type { Core, CoreOptions } from './core.js';
 import { KalamError, notify } from './errors.js';
-import { isUnauthorized, post, type PostOptions } from './http.js';
+import { isUnauthorized, pause, post, type PostOptions } from './http.js';
 import type {
   LoginResponse,
   MetadataRequest,
@@ -71,6 +71,8 @@ export interface Account {
 // Tokens are refreshed this long before they expire. The core requests a new one a minute before expiry.
 const RENEW_MS = 120_000;
 const RETRY_MS = 1000; // the interval between attempts to store a session
+const REPLACING_POLLS = 50;
+const REPLACING_POLL_MS = 100;
 
 /** Identifies an account. The id is not sufficient, because a new user can get the name of an erased one. */
 const accountOf = (user?: User | null) => String([user?.id, user?.created_at]);
@@ -110,6 +112,8 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
   let session = parse(stored);
   let user = session?.user ?? null;
   const ownerKey = (id: string) => `${key} owner ${id}`;
+  const replacingKey = `${key} replacing`;
+  let replacing = 0; // the number of this tab's requests in `replace`
   let anonymousLogin: Promise<LoginResponse> | undefined;
 
   function adopt(next: LoginResponse | null): void {
@@ -174,6 +178,20 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
   globalThis.addEventListener?.('pagehide', () => current());
   globalThis.addEventListener?.('storage', () => current());
 
+  const isReplacing = () => replacing > 0 || attempt(() => storage!.getItem(replacingKey));
+
+  /** Runs a request that ends the current session and enters a new one. Meanwhile, no tab takes that for a logout. */
+  async function replace<T>(work: () => Promise<T>): Promise<T> {
+    replacing++;
+    attempt(() => session && storage!.setItem(replacingKey, '1'));
+    try {
+      return await work();
+    } finally {
+      replacing--;
+      attempt(() => storage!.removeItem(replacingKey));
+    }
+  }
+
   /**
    * Renews the session. Several tabs may do this concurrently, because the server accepts a used refresh token for a
    * few more seconds. Later, it takes that token for a stolen one and ends the session, so a retry is never sent once
@@ -187,6 +205,11 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
         throw error;
       }
     });
+    // The rejection can overtake the new session for which the server has ended this one. The wait has a limit, because
+    // the replacing tab may have been closed, or its own request may be the rejected one.
+    for (let i = 0; !next && i < REPLACING_POLLS && isReplacing() && !isObsolete(); i++) {
+      await pause(REPLACING_POLL_MS);
+    }
     if (!isObsolete()) {
       // If the token has expired, the server may fall back to a cookie, which can belong to a different user.
       next && accountOf(next.user) === accountOf(owner) ? persist(next) : end(owner);
@@ -281,11 +304,12 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
         notify(own, user);
         return () => void listeners.delete(own);
       },
-      async signUp(account) {
-        const response = await postAsGuest<SignupResponse>('signup', account);
-        await (response.session && enter(response.session));
-        return response;
-      },
+      signUp: (account) =>
+        replace(async () => {
+          const response = await postAsGuest<SignupResponse>('signup', account);
+          await (response.session && enter(response.session));
+          return response;
+        }),
       updateUser: (changes) => request('/v1/api/auth/metadata', changes),
       login: async (account) =>
         enter(await postAuth('login', account ?? {}, { repeatable: servers.others > 0, isIdempotent: true })),
@@ -305,11 +329,11 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
             .finally(() => (anonymousLogin = undefined)))
         );
       },
-      confirmEmail: async (token, password) => enter(await postAsGuest('confirm', { token, password })),
+      confirmEmail: (token, password) => replace(async () => enter(await postAsGuest('confirm', { token, password }))),
       forgotPassword: async (email) => void (await postAuth('recover', { email }, { repeatable: servers.others > 0 })),
-      resetPassword: async (token, password) => enter(await postAuth('reset', { token, password })),
-      changePassword: async (old_password, new_password) =>
-        enter(await request('/v1/api/auth/password', { old_password, new_password })),
+      resetPassword: (token, password) => replace(async () => enter(await postAuth('reset', { token, password }))),
+      changePassword: (old_password, new_password) =>
+        replace(async () => enter(await request('/v1/api/auth/password', { old_password, new_password }))),
       changeEmail: (email, password) => change('email', { email, password }),
       confirmEmailChange: (token) => change('email/confirm', { token }),
       deleteAccount: (password) => request('/v1/api/auth/delete', { password }).then(logout),
