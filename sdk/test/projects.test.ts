@@ -233,6 +233,7 @@ test("the guide's three commands lead to a streamed reply in Chromium", {
   await page.locator('article[aria-busy=true]', { hasText: 'An index is' }).waitFor();
   call.end(' sorted.');
   await page.locator('article[aria-busy=false]', { hasText: 'An index is sorted.' }).waitFor();
+  assert.doesNotMatch(dev.output, /\bWARN|warning/i);
 
   await dev.stop('SIGINT');
   console.log(dev.output);

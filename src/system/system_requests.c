@@ -117,7 +117,7 @@ static void put_member(struct kl_buf *b, const char *name, struct kl_slice text)
 }
 
 /* Writes a request to the server log, as a warning if it failed. */
-static void log_entry(const struct entry *e) {
+static void log_entry(const struct entry *e, bool failed) {
     struct kl_buf members = {0};
     double ms = (double)e->took_ns / 1e6;
     kl_buf_printf(&members, ",\"status\":%d,\"duration_ms\":%.3f", e->status, ms);
@@ -129,7 +129,7 @@ static void log_entry(const struct entry *e) {
     put_member(&members, "sql", text_of(e, SQL));
     put_member(&members, "error_code", text_of(e, CODE));
     put_member(&members, "error", text_of(e, ERROR));
-    kl_log_event(e->status >= 400 ? KL_LOG_WARN : KL_LOG_INFO, "request", kl_buf_view(&members),
+    kl_log_event(failed ? KL_LOG_WARN : KL_LOG_INFO, "request", kl_buf_view(&members),
         "%d in %.3f ms: request %.*s, user %.*s, %.*s %.*s %.*s", e->status, ms, KL_FMT(text_of(e, ID)),
         KL_FMT(text_of(e, USER)), KL_FMT(text_of(e, PATH)), KL_FMT(text_of(e, ERROR)), KL_FMT(text_of(e, SQL)));
     kl_buf_deinit(&members);
@@ -150,13 +150,13 @@ static bool admit_fast_request(struct kl__request_log *l, int64_t now_ns) {
 void kl_engine_request_ended(struct kl_engine *e, const struct kl_request_end *r) {
     struct kl__request_log *l = e->system->requests;
     int64_t slow_ms = e->options.slow_statement_ms > 0 ? e->options.slow_statement_ms : SLOW_MS;
-    bool failed = r->status >= 400, notable = failed || r->took_ns >= slow_ms * 1000000;
+    bool failed = r->status >= 400 && !r->is_routine, notable = failed || r->took_ns >= slow_ms * 1000000;
     bool logged =
         e->options.log_requests == KL_LOG_REQUESTS_ALL || (failed && e->options.log_requests != KL_LOG_REQUESTS_NONE);
     bool recorded = notable || admit_fast_request(l, r->ended_ns);
     struct entry *new = recorded || logged ? entry_new(r) : NULL;
     if (new != NULL && logged) {
-        log_entry(new);
+        log_entry(new, failed);
     }
     if (new != NULL && recorded) {
         struct ring *ring = notable ? &l->notable : &l->others;

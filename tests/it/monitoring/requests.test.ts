@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { before, test } from 'node:test';
 import type { Client, Row } from '../lib/http.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Socket } from '../lib/ws.js';
 
@@ -114,4 +115,19 @@ test('logging.requests writes one JSON line for each failed request', async () =
     ['request', 'alice', 400, 'SELECT wrong FROM r.t WHERE v = ?'],
   );
   assert.doesNotMatch(lines[0]!, /SECRET/);
+});
+
+test('a live read is not logged as failed if its stream is deleted, but one of an unknown stream is', async () => {
+  const headers = { authorization: `Bearer ${alice.token}`, 'content-type': 'text/plain' };
+  const send = (method: string, path: string, body?: string) =>
+    fetch(`${server.url}/v1/streams/${path}`, { method, headers, body });
+  const offset = (await send('PUT', 'draft', 'a')).headers.get('stream-next-offset');
+  const following = send('GET', `draft?live=long-poll&offset=${offset}`);
+  await send('DELETE', 'draft');
+  const responses = [await following, await send('GET', 'unknown?live=long-poll&offset=-1')];
+  await eventually(() => {
+    const log = readFileSync(server.logFile, 'utf8');
+    const outcomes = responses.map(({ status, headers }) => `${status} ${log.includes(headers.get('x-request-id')!)}`);
+    assert.deepEqual(outcomes, ['404 false', '404 true']);
+  });
 });
