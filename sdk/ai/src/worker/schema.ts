@@ -4,23 +4,22 @@ import { KalamError } from '@kalamdb/client';
 import type { Assistant } from './options.js';
 
 const RETRY_MS = 1000;
-const INSUFFICIENT_PRIVILEGE = '42501';
 
 /** The objects that the worker and the page use. `_schema.py` of the Python module has the same lists. */
-const TABLES = {
+const COLUMNS = {
   prompts: 'id, position, conversation, parent, edit_of, parts, image',
   replies: 'id, prompt, conversation, parts, status, step, approved, error',
   steps: 'reply, step',
   usage: 'day, tokens',
 };
-const FUNCTIONS = {
-  advance: 'NULL::bigint, NULL::int, NULL::json, NULL::text, NULL::text',
-  charge: 'NULL::bigint, NULL::bigint',
-  stop: 'prompt_id => NULL::text',
-  expire: 'NULL::text',
-  decide: 'reply_id => NULL::bigint, at_step => NULL::int, allow => NULL::boolean',
-  regenerate: 'prompt_id => NULL::text, new_id => NULL::text',
-};
+const FUNCTIONS = [
+  'advance(bigint, int, json, text, text)',
+  'charge(bigint, bigint)',
+  'stop(text)',
+  'expire(text)',
+  'decide(bigint, int, boolean)',
+  'regenerate(text, text)',
+];
 
 async function check({ client, namespace, account }: Assistant): Promise<void> {
   const [{ name }] = await client.sql<{ name: string }>`SELECT CURRENT_USER() AS name`;
@@ -31,23 +30,21 @@ async function check({ client, namespace, account }: Assistant): Promise<void> {
     );
   }
 
-  // The server binds these statements, but reads no row and calls no function.
-  const statements = [
-    ...Object.entries(TABLES).map(([table, columns]) => `SELECT ${columns} FROM ${namespace}.${table} WHERE false`),
-    ...Object.entries(FUNCTIONS).map(([call, values]) => `SELECT ${namespace}.${call}(${values}) WHERE false`),
-  ];
-  for (const statement of statements) {
-    await client.query(statement).catch((cause) => {
-      const sqlstate = (cause instanceof KalamError && cause.sqlstate) || '';
-      if (sqlstate === INSUFFICIENT_PRIVILEGE) {
-        return; // The object exists. Only users may call some of the functions.
-      }
-      if (/^(42|3F)/.test(sqlstate)) {
-        const advice = 'apply the migrations that the reference of @kalamdb/ai describes';
-        throw new Error(`namespace "${namespace}" does not fit the assistant: ${cause.message}; ${advice}`, { cause });
-      }
-      throw cause;
+  const mismatch = (problem: string) =>
+    new Error(
+      `namespace "${namespace}" does not fit the assistant: ${problem}; ` +
+        'apply the migrations that the reference of @kalamdb/ai describes',
+    );
+  for (const [table, columns] of Object.entries(COLUMNS)) {
+    await client.query(`SELECT ${columns} FROM ${namespace}.${table} WHERE false`).catch((error) => {
+      throw error instanceof KalamError && /^(42|3F)/.test(error.sqlstate ?? '') ? mismatch(error.message) : error;
     });
+  }
+  for (const signature of FUNCTIONS.map((one) => `${namespace}.${one}`)) {
+    const [{ found }] = await client.sql<{ found: boolean }>`SELECT to_regprocedure(${signature}) IS NOT NULL AS found`;
+    if (!found) {
+      throw mismatch(`function ${signature} does not exist`);
+    }
   }
 }
 

@@ -4,23 +4,21 @@ from .._client import AsyncKalam
 from .._errors import KalamError
 from ._options import Assistant
 
-_INSUFFICIENT_PRIVILEGE = "42501"
-
 # The objects that the worker and the page use. `schema.ts` of @kalamdb/ai has the same lists.
-_TABLES = {
+_COLUMNS = {
     "prompts": "id, position, conversation, parent, edit_of, parts, image",
     "replies": "id, prompt, conversation, parts, status, step, approved, error",
     "steps": "reply, step",
     "usage": "day, tokens",
 }
-_FUNCTIONS = {
-    "advance": "NULL::bigint, NULL::int, NULL::json, NULL::text, NULL::text",
-    "charge": "NULL::bigint, NULL::bigint",
-    "stop": "prompt_id => NULL::text",
-    "expire": "NULL::text",
-    "decide": "reply_id => NULL::bigint, at_step => NULL::int, allow => NULL::boolean",
-    "regenerate": "prompt_id => NULL::text, new_id => NULL::text",
-}
+_FUNCTIONS = [
+    "advance(bigint, int, json, text, text)",
+    "charge(bigint, bigint)",
+    "stop(text)",
+    "expire(text)",
+    "decide(bigint, int, boolean)",
+    "regenerate(text, text)",
+]
 
 
 async def check_database(db: AsyncKalam, assistant: Assistant) -> None:
@@ -32,18 +30,17 @@ async def check_database(db: AsyncKalam, assistant: Assistant) -> None:
             "log in as that user, or pass the same option `account` to the worker and the page"
         )
 
-    # The server binds these statements, but reads no row and calls no function.
-    statements = [f"SELECT {columns} FROM {namespace}.{table} WHERE false" for table, columns in _TABLES.items()]
-    statements += [f"SELECT {namespace}.{call}({values}) WHERE false" for call, values in _FUNCTIONS.items()]
-    for statement in statements:
+    def mismatch(problem: str) -> RuntimeError:
+        advice = "apply the migrations that the reference of kalamdb.ai describes"
+        return RuntimeError(f'namespace "{namespace}" does not fit the assistant: {problem}; {advice}')
+
+    for table, columns in _COLUMNS.items():
         try:
-            await db.execute(statement)
+            await db.execute(f"SELECT {columns} FROM {namespace}.{table} WHERE false")
         except KalamError as error:
-            if error.sqlstate == _INSUFFICIENT_PRIVILEGE:
-                continue  # The object exists. Only users may call some of the functions.
-            if not (error.sqlstate or "").startswith(("42", "3F")):
-                raise
-            raise RuntimeError(
-                f'namespace "{namespace}" does not fit the assistant: {error.message}; '
-                "apply the migrations that the reference of kalamdb.ai describes"
-            ) from error
+            if (error.sqlstate or "").startswith(("42", "3F")):
+                raise mismatch(error.message) from error
+            raise
+    for function in _FUNCTIONS:
+        if not await db.value("SELECT to_regprocedure($1) IS NOT NULL", f"{namespace}.{function}"):
+            raise mismatch(f"function {namespace}.{function} does not exist")
