@@ -44,6 +44,19 @@ const PLAN = `Here is a relaxed plan, with **vegetarian** food on both days.
 - Book the monastery online to skip the line.
 - Wear shoes with a good grip, because the hills are steep.`;
 
+const CODE = 'def area(r):  # $r$ is the radius in meters, and must not be negative\n    return 3.14159 * r ** 2';
+const LESSON = String.raw`With the radius $r$ and \(\pi\):
+
+\[
+A = \pi r^2 = \int_0^r 2 \pi t \, dt
+\]
+
+~~~python
+${CODE}
+~~~
+
+It costs $5 or $6. $$\href{https://b.example}{x}$$`;
+
 async function startServer(t: TestContext, mode = 'any'): Promise<Server> {
   const config = { 'auth.allow_signup': true, 'auth.confirm_email': false, 'security.user_statements': mode };
   const server = await Server.start({ config });
@@ -340,7 +353,8 @@ async function worksInChromium(t: TestContext, language: string) {
   await eventually(() => fetch(site), WAIT_MS);
   await assertPolicy(await browser.newPage(), site);
 
-  const page = await browser.newPage({ viewport: { width: 1120, height: 660 } });
+  const permissions = ['clipboard-read', 'clipboard-write'];
+  const page = await (await browser.newContext({ viewport: { width: 1120, height: 660 }, permissions })).newPage();
   const errors: Error[] = [];
   page.setDefaultTimeout(WAIT_MS);
   page.on('pageerror', (error) => errors.push(error));
@@ -554,6 +568,77 @@ async function worksInChromium(t: TestContext, language: string) {
     (await model.next()).end('Remembered');
     await page.locator('article[aria-busy=false]', { hasText: 'Remembered' }).waitFor();
   });
+
+  await step('an edit starts a branch, whose calls a second tab on a phone can undo', async () => {
+    const first = await startChat('Remember my editor');
+    first.think('I should store this.');
+    first.callTools(['add_memory', { body: 'I use Vim\ufe00', tags: ['work'] }]);
+    await shows('.call dt', 'body', 'tags[0]');
+    await shows('.call dd', 'I use Vim\\u{fe00}', 'work');
+    assert.equal(await page.getByText('I should store this.').isVisible(), false);
+    await page.getByText('Reasoning').click();
+    await sees('I should store this.');
+    await screenshot(page, 'fields');
+    await button('Approve').click();
+    (await model.next()).end('Stored');
+    await sees('Stored');
+
+    await button('Edit').click();
+    await sees('The effects of earlier tools remain, and may be repeated.');
+    await page.getByLabel('Edited message').fill('Compute the area of a circle');
+    await screenshot(page, 'edit');
+    await button('Send edit').click();
+    const edited = await model.next();
+    assert.deepEqual(historyOf(edited), ['Compute the area of a circle']);
+    edited.end('Soon');
+    await shows('.versions span', '2 / 2');
+
+    const phone = await page.context().newPage();
+    phone.setDefaultTimeout(WAIT_MS);
+    await phone.setViewportSize({ width: 375, height: 660 });
+    await phone.goto(page.url());
+    await phone.getByRole('button', { name: 'Previous version' }).click();
+    await phone.getByRole('button', { name: 'Undo' }).click();
+    await phone.getByRole('button', { name: 'Undone' }).waitFor();
+    assert.equal(Number(await asAllUsers("SELECT count(*) FROM app.memories WHERE body LIKE 'I use Vim%'")), 0);
+    await Promise.all([phone.reload(), page.reload()]);
+    await phone.getByText('Remember my editor').last().waitFor();
+    await phone.getByText('1 / 2').waitFor();
+    await shows('.question', 'Compute the area of a circle');
+    await screenshot(phone, 'phone-branch');
+    await phone.getByRole('button', { name: 'Edit' }).click();
+    await screenshot(phone, 'phone-edit');
+    await phone.close();
+  });
+
+  await step(
+    'code is highlighted and can be copied, and formulas are rendered, with libraries that load on demand',
+    async () => {
+      const loaded = () =>
+        page.evaluate(() =>
+          performance.getEntriesByType('resource').some(({ name }) => /Highlighted|Formula|katex|lowlight/.test(name)),
+        );
+      assert.equal(await loaded(), false);
+      (await ask('Show the code')).end(LESSON);
+      await shows('.code .hljs-keyword', 'def', 'return');
+      await shows(
+        '.katex annotation',
+        'r',
+        '\\pi',
+        'A = \\pi r^2 = \\int_0^r 2 \\pi t \\, dt',
+        '\\href{https://b.example}{x}',
+      );
+      await sees('It costs $5 or $6.');
+      assert.deepEqual([await loaded(), await page.locator('.formula a').count()], [true, 0]);
+      await button('Copy code').click();
+      await button('Copied').waitFor();
+      assert.equal(await page.evaluate(() => navigator.clipboard.readText()), CODE);
+      await screenshot(page, 'code');
+      await page.setViewportSize({ width: 375, height: 660 });
+      await screenshot(page, 'phone-code');
+      await page.setViewportSize({ width: 1120, height: 660 });
+    },
+  );
 
   await step('a conversation can begin while the server is unreachable, and survives a reload', async () => {
     assert.deepEqual(await server.root().rows('SELECT sql FROM system.unlisted_statements'), []);

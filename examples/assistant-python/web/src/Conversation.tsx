@@ -1,11 +1,12 @@
 // A conversation and its composer, on `useChat` of the AI SDK.
 import { useChat } from '@ai-sdk/react';
-import { createChat, hasEffects, type Message, type Part } from '@kalamdb/ai';
+import { createChat, hasEffects, type Part } from '@kalamdb/ai';
 import { useRefusedWrites } from '@kalamdb/react';
 import { ArrowUp, ImagePlus, Play, RotateCcw, Square, X } from 'lucide-react';
 import { type KeyboardEvent, useEffect, useRef, useState, useSyncExternalStore } from 'react';
 import { client, findRefused, queue, showInForm } from './client';
 import { Logo } from './icons';
+import { Prompt } from './Prompt';
 import { CHANGE, EXCHANGES, EXPIRE, UNDO } from './queries';
 import { Reply } from './Reply';
 import { Alert, useAction } from './ui';
@@ -13,8 +14,10 @@ import { Alert, useAction } from './ui';
 const SUGGESTIONS = ['Plan a weekend in Lisbon', 'Explain database indexes', 'What do you know about me?'];
 const MAX_IMAGE_BYTES = 5_000_000;
 
-export function Conversation({ id }: { id: string }) {
+/** `version` is a prompt whose branch is shown. It is in the URL, so that a reload shows the same branch. */
+export function Conversation({ id, version }: { id: string; version?: string }) {
   const [chat] = useState(() => createChat(client, { EXCHANGES, EXPIRE, CHANGE, UNDO }, { id }));
+  useEffect(() => chat.showVersion(version), [chat, version]);
   useEffect(() => chat.connect(), [chat]);
   const { messages, status, sendMessage, stop, regenerate } = useChat({ chat });
   const connection = useSyncExternalStore(chat.watch.subscribe, chat.watch.getSnapshot);
@@ -33,13 +36,18 @@ export function Conversation({ id }: { id: string }) {
   const isTooLarge = image !== undefined && image.size > MAX_IMAGE_BYTES;
   const canSend = text.trim() !== '' && !isRunning && !isTooLarge;
 
-  function send(prompt: string, file?: File) {
+  function showVersion(prompt?: string) {
+    location.replace(prompt ? `#chat=${id}&version=${encodeURIComponent(prompt)}` : `#chat=${id}`);
+  }
+
+  /** Sends a new prompt, or a new version of the prompt `messageId`. */
+  function send(prompt: string, file?: File, messageId?: string) {
     const attachments = new DataTransfer();
     if (file) {
       attachments.items.add(file);
     }
     run(() =>
-      sendMessage({ text: prompt, files: attachments.files }).catch((failure) => {
+      sendMessage({ text: prompt, files: attachments.files, messageId }).catch((failure) => {
         // <Refused> shows the prompts that the queue retains. Any other returns to the composer.
         if (!findRefused(failure)) {
           setText((current) => `${prompt}\n${current}`.trim());
@@ -49,7 +57,7 @@ export function Conversation({ id }: { id: string }) {
       }),
     );
     thread.current?.scrollTo({ top: 0 }); // the bottom, because the direction is column-reverse
-    location.hash = `chat=${id}`;
+    showVersion();
   }
 
   function submit() {
@@ -86,7 +94,13 @@ export function Conversation({ id }: { id: string }) {
           <div role="log">
             {messages.map((one) =>
               one.role === 'user' ? (
-                <Prompt key={one.id} message={one} />
+                <Prompt
+                  key={one.id}
+                  message={one}
+                  versions={chat.versionsOf(one.id)}
+                  show={showVersion}
+                  edit={(edited) => send(edited, undefined, one.id)}
+                />
               ) : (
                 <Reply key={one.id} chat={chat} message={one} />
               ),
@@ -98,7 +112,11 @@ export function Conversation({ id }: { id: string }) {
               </button>
             )}
             {last && (isInterrupted || last.metadata?.status === 'done') && !hasWritten && (
-              <button className="retry" disabled={busy} onClick={() => run(() => regenerate().catch(showInForm))}>
+              <button
+                className="retry"
+                disabled={busy}
+                onClick={() => run(() => regenerate().then(() => showVersion(), showInForm))}
+              >
                 <RotateCcw />
                 Try again
               </button>
@@ -156,14 +174,6 @@ export function Conversation({ id }: { id: string }) {
     </>
   );
 }
-
-const Prompt = ({ message }: { message: Message }) => (
-  <p className="question" aria-busy={!message.metadata?.status}>
-    {message.parts.map((part) =>
-      part.type === 'file' ? <img key="image" src={part.url} alt="Attachment" /> : part.type === 'text' && part.text,
-    )}
-  </p>
-);
 
 /** Lists the writes that the server has rejected, possibly long after they were made, until the user decides. */
 function Refused() {

@@ -2,6 +2,7 @@
 import {
   type Call,
   type Change,
+  fieldsOf,
   isCall,
   type KalamChat,
   type Message,
@@ -11,10 +12,9 @@ import {
   reveal,
 } from '@kalamdb/ai';
 import { Wrench } from 'lucide-react';
-import { type ComponentProps, memo, useCallback, useEffect, useState } from 'react';
-import Markdown from 'react-markdown';
-import remarkGfm from 'remark-gfm';
+import { memo, useCallback, useEffect, useState } from 'react';
 import { showInForm } from './client';
+import { Markdown } from './Markdown';
 import { Alert, useAction } from './ui';
 
 export const Reply = memo(({ chat, message }: { chat: KalamChat; message: Message }) => {
@@ -22,13 +22,20 @@ export const Reply = memo(({ chat, message }: { chat: KalamChat; message: Messag
   return (
     <>
       <article aria-busy={status === 'running'}>
-        {(message.parts as Part[]).map((part, i) => {
-          const id = `${message.id}/${i}`;
-          return isCall(part) ? (
-            <ToolCall key={id} chat={chat} message={message} index={i} />
-          ) : (
-            part.type === 'text' && <Text key={id} text={part.text} />
-          );
+        {(message.parts as Part[]).map((part, index) => {
+          const key = `${message.id}/${index}`;
+          if (isCall(part)) {
+            return <ToolCall key={key} chat={chat} message={message} index={index} />;
+          }
+          if (part.type === 'reasoning' && part.text.trim()) {
+            return (
+              <details key={key} className="reasoning">
+                <summary>Reasoning</summary>
+                <p>{part.text.trim()}</p>
+              </details>
+            );
+          }
+          return part.type === 'text' && <Markdown key={key} text={part.text} />;
         })}
         {error && <p role="alert">{error}</p>}
       </article>
@@ -37,31 +44,17 @@ export const Reply = memo(({ chat, message }: { chat: KalamChat; message: Messag
   );
 });
 
-/** Renders Markdown without HTML, and without images, whose addresses could leak the conversation. */
-const Text = memo(({ text }: { text: string }) => (
-  <Markdown remarkPlugins={[remarkGfm]} disallowedElements={['img']} components={{ a: Link }}>
-    {text}
-  </Markdown>
-));
-
-/** Shows the whole address, which could leak the conversation too. Only that address opens the link. */
-function Link({ href = '', children }: ComponentProps<'a'>) {
-  if (!/^(https?|mailto):/i.test(href)) {
-    return children;
-  }
-  const link = (
-    <a href={href} target="_blank" rel="noreferrer">
-      {href}
-    </a>
-  );
-  return children === href ? (
-    link
-  ) : (
-    <>
-      {children} ({link})
-    </>
-  );
-}
+/** Shows each value of a call's input, with its invisible characters revealed. */
+const Fields = ({ input }: { input: unknown }) => (
+  <dl>
+    {fieldsOf(input).map(({ label, value }) => (
+      <div key={label}>
+        <dt className="muted">{label}</dt>
+        <dd>{value}</dd>
+      </div>
+    ))}
+  </dl>
+);
 
 function describe(call: Call, status: string | null): string {
   if (call.state === 'output-available') {
@@ -97,10 +90,10 @@ function ToolCall({ chat, message, index }: CallProps) {
     <section className="call" data-waiting={isWaiting}>
       <header>
         <Wrench />
-        <b>{nameOf(call)}</b>
+        <b>{reveal(nameOf(call))}</b>
         <span className="muted">{describe(call, status)}</span>
       </header>
-      <pre>{reveal(JSON.stringify(call.input ?? null, null, 2))}</pre>
+      <Fields input={call.input} />
       {call.approval?.requestReason && (
         <>
           <p className="muted">This call affects:</p>

@@ -1,4 +1,5 @@
-// Selects the page from the URL's fragment: #chat=ID, #memory, #notes, #settings, or the link in an account email.
+// Selects the page from the URL's fragment: #chat=ID&version=ID, #memory, #notes, #settings,
+// or the link in an account email.
 import { KalamProvider } from '@kalamdb/react';
 import { Menu } from 'lucide-react';
 import { StrictMode, useMemo, useState, useSyncExternalStore } from 'react';
@@ -18,7 +19,8 @@ function onHashChange(listener: () => void) {
 function App() {
   const user = useSyncExternalStore(client.onUser, client.currentUser);
   const route = useSyncExternalStore(onHashChange, () => location.hash.slice(1));
-  const [[page, value] = ['', '']] = new URLSearchParams(route);
+  const parameters = new URLSearchParams(route);
+  const [[page, value] = ['', '']] = parameters;
   const [menuOpen, setMenuOpen] = useState(false);
   // A new conversation gets its id here, so that its first prompt can be sent offline.
   const chat = useMemo(() => (page === 'chat' ? value : crypto.randomUUID()), [page, value]);
@@ -41,7 +43,7 @@ function App() {
   return (
     <div className="app" key={user.id}>
       <aside data-open={menuOpen} onClick={() => setMenuOpen(false)}>
-        <Sidebar route={route} email={email} />
+        <Sidebar route={route.split('&')[0]} email={email} />
       </aside>
       <main>
         <header>
@@ -50,7 +52,7 @@ function App() {
           </button>
           Assistant
         </header>
-        {pages.get(page) ?? <Conversation key={chat} id={chat} />}
+        {pages.get(page) ?? <Conversation key={chat} id={chat} version={parameters.get('version') ?? undefined} />}
       </main>
     </div>
   );

@@ -1,0 +1,93 @@
+// Renders a model's Markdown. A manipulated model can write anything, so its output is untrusted.
+import { Check, Copy } from 'lucide-react';
+import { type ComponentProps, type ComponentType, lazy, memo, type ReactElement, Suspense, useState } from 'react';
+import ReactMarkdown, { type Options } from 'react-markdown';
+import remarkGfm from 'remark-gfm';
+import remarkMath from 'remark-math';
+
+/** Loads a component when it is first needed. Until then, and if that fails, its text is shown as it is. */
+function onDemand<Props extends { text: string }>(load: () => Promise<{ default: ComponentType<Props> }>) {
+  const Plain: ComponentType<Props> = ({ text }) => text;
+  const Loaded: ComponentType<Props> = lazy(() => load().catch(() => ({ default: Plain })));
+  return (props: Props) => (
+    <Suspense fallback={props.text}>
+      <Loaded {...props} />
+    </Suspense>
+  );
+}
+const Highlighted = onDemand(() => import('./Highlighted'));
+const Formula = onDemand(() => import('./Formula'));
+
+// HTML is not rendered, and neither are images, whose addresses could leak the conversation.
+const OPTIONS: Options = {
+  remarkPlugins: [remarkGfm, [remarkMath, { singleDollarTextMath: false }]],
+  disallowedElements: ['img'],
+  components: { a: Link, code: InlineCode, pre: Block },
+};
+
+export const Markdown = memo(({ text }: { text: string }) => (
+  <ReactMarkdown {...OPTIONS}>{withDoubleDollars(text)}</ReactMarkdown>
+));
+
+const VERBATIM = /```[^]*?(?:```|$)|~~~[^]*?(?:~~~|$)|`[^`\n]+`|\$\$[^]*?\$\$|\\[\\$]/;
+// As in Pandoc, "$5 and $6" is not a formula, because a space precedes the second sign, or a digit follows it.
+const FORMULA = /\\\[([^]+?)\\\]|\\\((.+?)\\\)|(?<![\w/=])\$(?!\s)([^$`\n]+)(?<!\s)\$(?!\w)/;
+
+/** Converts the delimiters \[…\], \(…\) and $…$, which models also use for formulas. */
+const withDoubleDollars = (text: string) =>
+  text.replace(new RegExp(`${VERBATIM.source}|${FORMULA.source}`, 'g'), (match, block, inline, short) => {
+    const formula = block ?? inline ?? short;
+    return formula === undefined ? match : `$$${formula}$$`;
+  });
+
+/** Shows the whole address, which could leak the conversation too. Only that address opens the link. */
+function Link({ href = '', children }: ComponentProps<'a'>) {
+  if (!/^(https?|mailto):/i.test(href)) {
+    return children;
+  }
+  const link = (
+    <a href={href} target="_blank" rel="noreferrer">
+      {href}
+    </a>
+  );
+  return children === href ? (
+    link
+  ) : (
+    <>
+      {children} ({link})
+    </>
+  );
+}
+
+function InlineCode({ className, children }: ComponentProps<'code'>) {
+  return className?.includes('math-inline') ? <Formula text={String(children)} /> : <code>{children}</code>;
+}
+
+/** Shows a formula on its own line, or a block of code with a button that copies it. */
+function Block({ children }: ComponentProps<'pre'>) {
+  const { className = '', children: content = '' } = (children as ReactElement<ComponentProps<'code'>>).props;
+  const language = /language-(\S+)/.exec(className)?.[1] ?? '';
+  const text = String(content).replace(/\n$/, '');
+  const [copied, setCopied] = useState<string>();
+  if (language === 'math') {
+    return <Formula text={text} isBlock />;
+  }
+  return (
+    <div className="code">
+      <header>
+        <span className="muted">{language}</span>
+        <button
+          className="icon"
+          aria-label={copied === text ? 'Copied' : 'Copy code'}
+          onClick={() => navigator.clipboard.writeText(text).then(() => setCopied(text), console.warn)}
+          onBlur={() => setCopied(undefined)}
+        >
+          {copied === text ? <Check /> : <Copy />}
+        </button>
+      </header>
+      <pre>
+        <code>{language ? <Highlighted text={text} language={language} /> : text}</code>
+      </pre>
+    </div>
+  );
+}
