@@ -72,6 +72,8 @@ export interface QueueOptions {
 export interface WriteQueue {
   /** The number of the current user's writes that are waiting to be committed. */
   readonly pending: number;
+  /** Those writes, oldest first. The array stays the same until the list changes. */
+  readonly waiting: readonly QueuedWrite[];
   /**
    * The current user's writes that the server has rejected, oldest first. The array stays the same until the list
    * changes.
@@ -468,6 +470,9 @@ function attachQueue(
   };
 }
 
+const hasSameKeys = (a: readonly { key: string }[], b: readonly { key: string }[]) =>
+  a.length === b.length && a.every(({ key }, i) => key === b[i]!.key);
+
 /**
  * Creates an offline queue for the `queue` option of `createClient`:
  *
@@ -481,25 +486,29 @@ function attachQueue(
  */
 export function createQueue(options: QueueOptions = {}): WriteQueue {
   const listeners = new Set<() => void>();
-  let pending = 0;
+  let waiting: readonly QueuedWrite[] = [];
   let persistent = true;
   let refused: readonly RefusedWrite[] = [];
   let attached: Attached | undefined;
 
   function changed(outbox: Outbox): void {
-    pending = outbox.waiting().length;
+    const queued = outbox.waiting();
+    waiting = hasSameKeys(queued, waiting) ? waiting : queued;
     persistent = outbox.isPersistent;
     const found = outbox.refused();
-    if (found.length !== refused.length || found.some(({ key }, i) => key !== refused[i]!.key)) {
+    if (!hasSameKeys(found, refused)) {
       refused = found.map((write) => ({ ...write, error: unpacked(write.error!) }));
     }
-    notify(options.onPending, pending);
+    notify(options.onPending, waiting.length);
     listeners.forEach((listener) => notify(listener));
   }
 
   return {
     get pending() {
-      return pending;
+      return waiting.length;
+    },
+    get waiting() {
+      return waiting;
     },
     get persistent() {
       return persistent;
