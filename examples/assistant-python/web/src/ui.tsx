@@ -17,6 +17,17 @@ export function Alert({ error }: { error?: Error }) {
     const wait = minutes < 60 ? `${minutes} min` : `${Math.ceil(minutes / 60)} h`;
     message = `You have reached your limit. Try again in ${wait}.`;
   }
+  // A release no longer lists a request of this page. In development, the server's message is more useful.
+  if (!import.meta.env.DEV && message?.includes('not an allowed statement')) {
+    return (
+      <p role="alert">
+        This page is out of date.
+        <button type="button" onClick={() => location.reload()}>
+          Reload
+        </button>
+      </p>
+    );
+  }
   return message && <p role="alert">{message}</p>;
 }
 
