@@ -86,18 +86,20 @@ install_set() {
 }
 
 [ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc \
-    psql17 postgres18 kafka flink tink aws python-sdk assistant-web programs-node programs-python lobehub activerecord \
+    psql17 postgres18 kafka flink tink aws python-sdk assistant-web web-push team-chat-web \
+    programs-node programs-python lobehub activerecord \
     react-native nextjs vue synapse supabase-python supabase-kotlin
 for name in "$@"; do
     case "$name" in
-    node | mcp | durable-streams | prisma | prisma6 | assistant-web | programs-node | react-native | nextjs | vue)
+    node | mcp | durable-streams | prisma | prisma6 | assistant-web | programs-node | react-native | nextjs | \
+        vue | web-push | team-chat-web)
         install_set "$name" npm from_npm
         ;;
     python | python-sdk | dbt | mcp-python | mcp-python1 | tink | aws | programs-python | synapse | supabase-python)
         install_set "$name" python3 from_pypi
         ;;
     lobehub) install_set lobehub npm from_npm_archive ;;
-    activerecord) install_set activerecord apt-get from_debian ;;
+    activerecord | chromium) install_set "$name" apt-get from_debian ;;
     pgx) install_set pgx go from_go ;;
     pocketbase) install_set pocketbase go from_go_modules ;; # only for bench/peers, like zero
     zero) install_set zero npm from_npm ;;

@@ -285,7 +285,7 @@ install_stop_words
 install_ui_packages
 case " $* " in *" test "*) install_root_packages npm ;; *) install_sdk_packages ;; esac
 install_letters
-case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web ;; esac
+case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web web-push ;; esac
 case " $* " in *" test "*) install_postgresql ;; esac
 case " $* " in *" package "*) install_licenses ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac

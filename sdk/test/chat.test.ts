@@ -1,7 +1,7 @@
 // Tests the template team-chat. If SCREENSHOTS names a directory, the slow test saves pictures of the pages there.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { appendFileSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { appendFileSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
 import { Auth, type Client, createClient, type KalamError, LogLevel } from '@kalamdb/client';
@@ -51,12 +51,18 @@ async function startBrowser(t: TestContext) {
 
 function checkTypes(dir: string) {
   symlinkSync(join(repository, 'node_modules'), join(dir, 'node_modules'));
-  symlinkSync(join(repository, 'build/deps/clients/assistant-web/node_modules'), join(dir, 'backend/node_modules'));
+  mkdirSync(join(dir, 'backend/node_modules/@types'), { recursive: true });
+  const sets = { ai: 'assistant-web', '@ai-sdk': 'assistant-web', '@types/web-push': 'web-push' };
+  for (const [name, set] of Object.entries(sets)) {
+    const installed = join(repository, 'build/deps/clients', set, 'node_modules', name);
+    symlinkSync(installed, join(dir, 'backend/node_modules', name));
+  }
   writeFileSync(join(dir, 'vite.d.ts'), 'interface ImportMeta { env: Record<string, string> }');
   const tsconfig = {
     extends: join(repository, 'tsconfig.json'),
     compilerOptions: { module: 'preserve', moduleResolution: 'bundler', incremental: false },
     include: ['web/src', 'backend', 'vite.d.ts'],
+    exclude: ['web/src/sw.ts'], // tests/long/installed_chat.test.ts has its packages
   };
   writeFileSync(join(dir, 'tsconfig.json'), JSON.stringify(tsconfig));
   execFileSync(join(repository, 'node_modules/.bin/tsc'), ['-p', dir], { stdio: ['ignore', 2, 2] });
@@ -69,9 +75,16 @@ test('the guide has the SQL of the template, and the versions are those of the o
     assert.ok(lines(migration).join('\n').includes(lines(sql).join('\n')), sql);
   }
   for (const pin of read('examples/team-chat/web/package.json').match(/".*": "\d.*"/g)!) {
-    // No other template has markdown-it, so its version must be the one that these tests use.
-    const other = pin.includes('markdown-it') ? 'package.json' : 'examples/assistant-python/web/package.json';
-    assert.ok(read(other).includes(pin), pin);
+    // The versions of the packages that no other template has must be those that the tests use.
+    const isOwn = /markdown-it|pwa|workbox/.test(pin);
+    assert.ok(isOwn || read('examples/assistant-python/web/package.json').includes(pin), pin);
+    assert.ok(!pin.includes('markdown-it') || read('package.json').includes(pin), pin);
+    assert.ok(pin.includes('typescript') || read('tests/clients/pins/team-chat-web/package.json').includes(pin), pin);
+  }
+  const backend = read('examples/team-chat/backend/package.json');
+  assert.equal(backend.replace(/.*web-push.*\n/g, ''), read('examples/assistant-typescript/backend/package.json'));
+  for (const pin of backend.match(/".*web-push": ".*"/g)!) {
+    assert.ok(read('tests/clients/pins/web-push/package.json').includes(pin), pin);
   }
 });
 

@@ -8,6 +8,12 @@ import { FileRef } from '@kalamdb/client';
 
 const read = (path: string) => readFileSync(join(import.meta.dirname, '../../examples/assistant-python', path), 'utf8');
 
+test("the team chat's configuration of Vite adds only its service worker", () => {
+  const own = read('../team-chat/web/vite.config.ts');
+  const common = own.replace(/^import .*pwa.*\n|^\/\/ Builds src\/sw[^]*?^}\);\n\n|, installable/gm, '');
+  assert.equal(common, read('web/vite.config.ts'));
+});
+
 test('Vite and Caddy forward the same paths, including downloads and MCP', () => {
   const proxy: Record<string, string | { target: string }> = runInNewContext(
     read('web/vite.config.ts').replace(/^import .*|^export default/gm, ''),

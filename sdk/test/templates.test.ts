@@ -18,6 +18,7 @@ import { test } from '../../tests/it/lib/test.js';
 import { buildPackages } from '../build.js';
 import { NO_ANSWER } from './lib/assistant_rules.js';
 import { openBrowser } from './lib/browser.js';
+import { buildRelease, startCaddy } from './lib/caddy.js';
 import { PIXEL, startModel } from './lib/openai.js';
 import { python, sources } from './lib/python.js';
 
@@ -99,24 +100,6 @@ function run(t: TestContext, project: string, name: string, env: Record<string, 
   }
   t.after(kill);
   return kill;
-}
-
-/** Builds the page, and serves it with the project's Caddyfile, in which only the addresses differ. */
-function serveWithCaddy(t: TestContext, project: string, port: number, server: Server, backendPort: string) {
-  execFileSync(join(root, 'scripts/setup-clients.sh'), ['caddy']);
-  // The test's server starts without confirmation emails.
-  execFileSync('sed', ['-i', 's/CONFIRMS_EMAIL = .*/CONFIRMS_EMAIL = false;/', join(project, 'web/src/Account.tsx')]);
-  const env = cleanEnv(project, { PATH });
-  execFileSync('npm', ['run', 'build'], { cwd: join(project, 'web'), env, stdio: ['ignore', 2, 2] });
-  const site = read('deploy/Caddyfile')
-    .replace('app.example.com {', `http://127.0.0.1:${port} {\nbind 127.0.0.1`)
-    .replaceAll(':8080', `:${server.port}`)
-    .replace(':8000', `:${backendPort}`)
-    .replace('/opt/assistant/current', project);
-  writeFileSync(join(project, 'Caddyfile'), `{\nadmin off\n}\n${site}`);
-  const program = join(root, 'build/deps/clients/caddy/usr/bin/caddy');
-  const caddy = spawn(program, ['run'], { cwd: project, env, stdio: ['ignore', 2, 2] });
-  t.after(() => caddy.kill('SIGKILL'));
 }
 
 async function screenshot(page: Page, name: string): Promise<void> {
@@ -348,7 +331,8 @@ async function worksInChromium(t: TestContext, language: string) {
   if (language === 'python') {
     run(t, project, 'web', env, `-- --host 127.0.0.1 --port ${port} --strictPort`);
   } else {
-    serveWithCaddy(t, project, port, server, env.BACKEND_PORT);
+    buildRelease(project);
+    startCaddy(t, project, port, server, env.BACKEND_PORT);
   }
   await eventually(() => fetch(site), WAIT_MS);
   await assertPolicy(await browser.newPage(), site);

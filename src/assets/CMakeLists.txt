@@ -27,27 +27,30 @@ endfunction()
 add_files("assistant-python;assistant-typescript;team-chat" assistant-python
     .dockerignore .gitignore deploy/Caddyfile deploy/Dockerfile deploy/activate.sh deploy/assistant.service
     deploy/backups.sql deploy/compose.yml deploy/release.sh deploy/server.toml web/src/Account.tsx web/src/base.css
-    web/src/ui.tsx web/policy.ts web/tsconfig.json web/vite.config.ts)
+    web/src/ui.tsx web/policy.ts web/tsconfig.json)
 add_files("assistant-python;assistant-typescript" assistant-python
     .env.example README.md migrations/0001_start.sql screenshot.png web/index.html web/package.json seed.sql
     web/src/Conversation.tsx web/src/Prompt.tsx web/src/Reply.tsx web/src/Markdown.tsx web/src/Formula.tsx
     web/src/Highlighted.tsx
     web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/icons.tsx
-    web/src/main.tsx web/src/queries.ts web/src/style.css migrations/allowed.sql)
+    web/src/main.tsx web/src/queries.ts web/src/style.css migrations/allowed.sql web/vite.config.ts)
 add_files("assistant-typescript;team-chat" assistant-typescript
-    backend/bundle.mjs backend/provider.ts backend/package.json backend/tsconfig.json deploy/backend.sh)
+    backend/bundle.mjs backend/provider.ts backend/tsconfig.json deploy/backend.sh)
 add_files(assistant-python assistant-python
     backend/database.py backend/prompt.py backend/provider.py backend/scripted.py backend/search.py
     backend/tools.py backend/main.py backend/models.py backend/requirements.txt deploy/backend.sh kalam.toml
     backend/queries.py web/src/kalam.ts)
 add_files(assistant-typescript assistant-typescript
     backend/database.ts backend/main.ts backend/prompt.ts backend/scripted.ts backend/search.ts
-    backend/queries.ts backend/tools.ts kalam.toml web/src/kalam.ts)
+    backend/package.json backend/queries.ts backend/tools.ts kalam.toml web/src/kalam.ts)
 add_files(team-chat team-chat kalam.toml seed.sql web/src/App.tsx
     .env.example README.md backend/main.ts migrations/0001_start.sql web/index.html web/package.json
     web/src/Composer.tsx web/src/Inbox.tsx web/src/Message.tsx web/src/Panels.tsx web/src/Room.tsx web/src/Unsaved.tsx
     web/src/client.ts web/src/icons.tsx web/src/kalam.ts web/src/main.tsx web/src/queries.ts web/src/style.css
-    web/src/Markdown.tsx web/src/mentions.tsx web/src/presence.tsx web/src/useInbox.ts migrations/allowed.sql)
+    web/src/Markdown.tsx web/src/mentions.tsx web/src/presence.tsx web/src/useInbox.ts migrations/allowed.sql
+    backend/package.json backend/push.ts backend/webpush.ts migrations/0002_push.sql web/vite.config.ts
+    web/public/icon-192.png web/public/icon-512.png web/src/login.ts web/src/push.tsx web/src/sw.ts
+    web/src/offline.ts)
 add_files(blank blank .gitignore README.md kalam.toml migrations/0001_start.sql seed.sql)
 add_files("assistant-python;assistant-typescript;team-chat;blank" assistant-python AGENTS.md)
 list(TRANSFORM templates REPLACE ".*=" "" OUTPUT_VARIABLE template_paths)

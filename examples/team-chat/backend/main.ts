@@ -7,6 +7,7 @@ import { Auth, type Change, createConsumerClient, type RunContext, runConsumer }
 import { streamText } from 'ai';
 import type { TeamMessages } from '../web/src/kalam';
 import { configuredModel } from './provider';
+import { sendPushes } from './push';
 
 const INSTRUCTIONS = 'You are the assistant in a team chat. Reply to the last message concisely, in plain text.';
 const MAX_WAITING = 3; // questions of one user
@@ -108,7 +109,7 @@ createServer((_, response) => response.writeHead(404).end()).listen(Number(BACKE
 
 const shutdown = new AbortController();
 process.once('SIGTERM', () => shutdown.abort());
-runConsumer({
+const replies = runConsumer({
   client: db,
   name: 'backend',
   topic: 'team.questions',
@@ -118,4 +119,5 @@ runConsumer({
   orderBy: ({ payload }) => payload.room, // A room has one draft at a time.
   stopSignal: shutdown.signal,
   onChange: reply,
-}).then(() => process.exit());
+});
+Promise.all([replies, sendPushes(db, shutdown.signal)]).then(() => process.exit());

@@ -1,6 +1,9 @@
 -- Written by `kalam allow` from the source code; do not edit. Run that command after a merge conflict too.
 -- `kalam migrate` adds these entries after the migrations.
 
+ALLOW STATEMENT IF NOT EXISTS "default".auto_add_device_b8c2ecaa1b2d AS
+  $$SELECT team.add_device($1, $2, $3, $4)$$;
+
 ALLOW STATEMENT IF NOT EXISTS "default".auto_blocks_24be4a993e5a AS
   $$SELECT user_id, person FROM team.blocks WHERE user_id = CURRENT_USER()$$;
 
@@ -58,11 +61,20 @@ ALLOW STATEMENT IF NOT EXISTS "default".auto_messages_e408116e323e AS
   FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
   WHERE m.room = $1 ORDER BY m.id DESC LIMIT $2$$;
 
+ALLOW STATEMENT IF NOT EXISTS "default".auto_mute_964e848abe25 AS
+  $$INSERT INTO team.mutes (room) VALUES ($1) ON CONFLICT DO NOTHING$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_muted_852041ac680a AS
+  $$SELECT user_id, room FROM team.mutes WHERE user_id = CURRENT_USER() AND room = $1$$;
+
 ALLOW STATEMENT IF NOT EXISTS "default".auto_presence_78d0755d6343 AS
   $$SELECT room, user_id FROM team.presence WHERE room = $1$$;
 
 ALLOW STATEMENT IF NOT EXISTS "default".auto_profile_75acb8c3b959 AS
   $$SELECT id, name FROM team.people WHERE id = CURRENT_USER()$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_push_key_986e9658dc94 AS
+  $$SELECT team.find_push_key() AS key$$;
 
 ALLOW STATEMENT IF NOT EXISTS "default".auto_react_4c055e752083 AS
   $$INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING$$;
@@ -82,6 +94,9 @@ ALLOW STATEMENT IF NOT EXISTS "default".auto_typing_7a175788d341 AS
 
 ALLOW STATEMENT IF NOT EXISTS "default".auto_unblock_aba70b303a0f AS
   $$DELETE FROM team.blocks WHERE user_id = CURRENT_USER() AND person = $1$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_unmute_e29c207ae76c AS
+  $$DELETE FROM team.mutes WHERE user_id = CURRENT_USER() AND room = $1$$;
 
 ALLOW STATEMENT IF NOT EXISTS "default".auto_unreact_67ff66c76bd0 AS
   $$DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()$$;

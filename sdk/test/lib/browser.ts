@@ -19,7 +19,8 @@ function findChromium(): string {
   return path;
 }
 
-export async function openBrowser(): Promise<Browser> {
+/** Returns the options that start the program at `executablePath` without any background activity. */
+export function launchOptions(executablePath = findChromium()) {
   const quiet = [
     '--disable-background-networking',
     '--disable-component-update',
@@ -30,8 +31,10 @@ export async function openBrowser(): Promise<Browser> {
     '--disable-gpu',
   ];
   const args = process.getuid?.() === 0 ? [...quiet, '--no-sandbox'] : quiet;
-  return await chromium.launch({ executablePath: findChromium(), headless: true, args });
+  return { executablePath, headless: true, args };
 }
+
+export const openBrowser = (): Promise<Browser> => chromium.launch(launchOptions());
 
 /** Bundles TypeScript code into one script. Imports of the SDK resolve to its source files. */
 export async function bundle(code: string, options: BuildOptions = {}): Promise<string> {

@@ -8,7 +8,7 @@ import type { AddressInfo } from 'node:net';
 import { join, resolve } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { build } from 'esbuild';
-import type { Browser, BrowserContextOptions } from 'playwright-core';
+import type { Browser, BrowserContextOptions, Page } from 'playwright-core';
 import { eventually } from '../../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, type Server } from '../../../tests/it/lib/server.js';
 import { buildPage } from './browser.js';
@@ -30,7 +30,7 @@ export async function createChat(t: { after(cleanup: () => unknown): void }, ser
 
   async function startBackend(more: Record<string, string> = {}) {
     const outfile = join(dir, 'backend.cjs');
-    const nodePaths = [join(root, 'build/deps/clients/assistant-web/node_modules')];
+    const nodePaths = ['assistant-web', 'web-push'].map((set) => join(root, 'build/deps/clients', set, 'node_modules'));
     await build({ ...bundling, nodePaths, entryPoints: [join(dir, 'backend/main.ts')], platform: 'node', outfile });
     const login = { KALAMDB_URL: server.url, KALAMDB_USER: 'backend', KALAMDB_PASSWORD: password, BACKEND_PORT: '0' };
     const child = spawn(process.execPath, [outfile], { env: { ...login, ...more }, stdio: ['ignore', 2, 2] });
@@ -51,7 +51,11 @@ export async function createChat(t: { after(cleanup: () => unknown): void }, ser
 
 /** Opens a new page, in which no user is logged in. */
 export async function visit(browser: Browser, url: string, options: BrowserContextOptions = {}) {
-  const page = await browser.newPage({ viewport: { width: 1040, height: 650 }, ...options });
+  return await drive(await browser.newPage({ viewport: { width: 1040, height: 650 }, ...options }), url, options);
+}
+
+/** Opens a URL in a page whose context has these options. */
+export async function drive(page: Page, url: string, options: BrowserContextOptions) {
   const button = (label: string) => page.getByRole('button', { name: label, exact: true });
   const field = (label: string) => page.getByLabel(label, { exact: true });
   const user = {
@@ -66,11 +70,15 @@ export async function visit(browser: Browser, url: string, options: BrowserConte
       await field(label).fill(text);
       await field(label).press('Enter');
     },
-    send: (text: string) => user.enter('Message', text),
+    /** Sends a message. On a touch screen, Enter would start a new line. */
+    async send(text: string) {
+      await field('Message').fill(text);
+      await (options.hasTouch ? button('Send').click() : field('Message').press('Enter'));
+    },
     message: (text: string) => page.locator('article', { has: page.locator('p').getByText(text, { exact: true }) }),
     /** Presses a button in the toolbar of a message. */
     async act(text: string, action: string) {
-      await user.message(text).locator('b').click();
+      await user.message(text).click({ position: { x: 5, y: 15 } });
       await user.message(text).getByRole('button', { name: action, exact: true }).click();
     },
     texts: (selector: string) => page.locator(selector).allTextContents(),

@@ -81,7 +81,12 @@ for (const encrypted of [false, true]) {
     let root = lost.root();
     await root.ok(`CREATE STORAGE offsite ${definitionOf(store)}`);
     if (encrypted) await root.ok("ALTER ENCRYPTION SET KEYRING TO STORAGE 'offsite' 'keys'");
-    for (const file of ['migrations/0001_start.sql', 'migrations/allowed.sql', 'seed.sql']) {
+    for (const file of [
+      'migrations/0001_start.sql',
+      'migrations/0002_push.sql',
+      'migrations/allowed.sql',
+      'seed.sql',
+    ]) {
       await root.all(template(file));
     }
     await root.ok("CREATE BACKUP SCHEDULE nightly TO STORAGE 'offsite' 'kalamdb' EVERY '30 days' WITH LOG");

@@ -67,8 +67,10 @@ const COUNT = 'UPDATE rooms SET n = n + 1 WHERE id = 1;';
 const JOIN = 'PERFORM FROM rooms a JOIN rooms b USING (id);';
 
 test('a message of the template team-chat stays on the writer thread', async () => {
-  const schema = new URL('../../../examples/team-chat/migrations/0001_start.sql', import.meta.url);
-  await root.all(readFileSync(schema, 'utf8').replace('60 per minute, 2000 per day', '100000 per minute'));
+  for (const name of ['0001_start.sql', '0002_push.sql']) {
+    const schema = new URL(`../../../examples/team-chat/migrations/${name}`, import.meta.url);
+    await root.all(readFileSync(schema, 'utf8').replace('60 per minute, 2000 per day', '100000 per minute'));
+  }
   await eve.ok("INSERT INTO team.people (name) VALUES ('Eve')");
   const room = await eve.value("SELECT team.create_room('all')");
   const sql = 'INSERT INTO team.messages (attachment, body, reply_to, room) VALUES ($1, $2, $3, $4) RETURNING *';
@@ -76,6 +78,16 @@ test('a message of the template team-chat stays on the writer thread', async () 
   assert.deepEqual(
     await eve.rows('SELECT number, message FROM team.latest'),
     await eve.rows('SELECT count(DISTINCT number), max(id) FROM team.messages'),
+  );
+
+  // So does a direct message, which adds a job for each device of its recipient.
+  await root.all(`INSERT INTO team.people VALUES ('bob', 'Bob');
+    UPDATE team.members SET peer = 'bob' WHERE user_id = 'eve';
+    INSERT INTO team.devices VALUES ('bob', 'phone', repeat('a', 87), repeat('a', 22), 'session')`);
+  await assertOnWriter(() => withKey(eve, sql, [null, 'Hello', null, room]));
+  assert.equal(
+    await root.value('SELECT message FROM team.devices'),
+    await eve.value('SELECT message FROM team.latest'),
   );
 });
 

@@ -1,4 +1,4 @@
-// Selects the page from the URL's fragment: #room=ID, #join=CODE, #settings, or the link in an account email.
+// Selects the page from the URL's fragment: #room=ID&message=ID, #join=CODE, #settings, or an account email's link.
 import { useLiveQuery, useUser } from '@kalamdb/react';
 import { useEffect, useSyncExternalStore } from 'react';
 import { ChoosePassword, ConfirmAddress, Login, Settings, Welcome } from './Account';
@@ -20,7 +20,7 @@ function onHashChange(listener: () => void) {
 export function App() {
   const user = useUser();
   const route = useSyncExternalStore(onHashChange, () => location.hash.slice(1));
-  const [[page, value] = ['', '']] = new URLSearchParams(route);
+  const [[page, value] = ['', ''], [, message] = []] = new URLSearchParams(route);
 
   // Saves an invitation during the sign-up, because the confirmation email opens another tab.
   useEffect(() => {
@@ -49,10 +49,14 @@ export function App() {
   if (page === 'change') {
     return <ConfirmAddress token={value} />;
   }
-  return <Chat key={user.id} user={user.id} page={page} value={value} email={user.email ?? user.id} />;
+  return (
+    <Chat key={user.id} user={user.id} page={page} value={value} message={message} email={user.email ?? user.id} />
+  );
 }
 
-function Chat({ user, page, value, email }: { user: string; page: string; value: string; email: string }) {
+type ChatProps = { user: string; page: string; value: string; message?: string; email: string };
+
+function Chat({ user, page, value, message, email }: ChatProps) {
   const profile = useLiveQuery(PROFILE);
   const inbox = useInbox(user, value);
   const [me] = profile.rows;
@@ -71,7 +75,7 @@ function Chat({ user, page, value, email }: { user: string; page: string; value:
   return (
     <div className="app">
       <Inbox me={me} inbox={inbox} open={room} />
-      {room && <Room key={room.id} me={me} room={room} inbox={inbox} />}
+      {room && <Room key={room.id} me={me} room={room} inbox={inbox} linked={message} />}
       {page === 'settings' && (
         <main>
           <Back />

@@ -20,9 +20,10 @@ export function discardDrafts(user: string) {
   }
 }
 
-/** Returns a key handler that calls `submit` for Enter. Shift+Enter starts a new line. */
+/** Returns a key handler that calls `submit` for Enter. Shift+Enter, or Enter on a touch screen, starts a new line. */
 const onEnter = (submit: () => void) => (event: KeyboardEvent) => {
-  if (event.key === 'Enter' && !event.shiftKey && !event.nativeEvent.isComposing) {
+  const isNewLine = event.shiftKey || matchMedia('(pointer: coarse)').matches;
+  if (event.key === 'Enter' && !isNewLine && !event.nativeEvent.isComposing) {
     event.preventDefault();
     submit();
   }
@@ -55,7 +56,7 @@ export function Composer({ me, room, names, quoted, onUnquote, onSend }: Props) 
       ArrowUp: () => setSteps(steps - 1),
       Escape: () => setCaret(0),
       Tab: () => mention(chosen!),
-      Enter: () => (chosen!.length > prefix!.length ? mention(chosen!) : send()),
+      ...(chosen && chosen.length > prefix!.length && { Enter: () => mention(chosen) }),
     };
     if (chosen && actions[event.key] && !event.shiftKey && !event.nativeEvent.isComposing) {
       event.preventDefault();

@@ -5,8 +5,8 @@ import { discardDrafts } from './Composer';
 import { client, queue, TITLE } from './client';
 import { Avatar, IconButton, Logo } from './icons';
 import type { TeamPeople } from './kalam';
-import { EnableNotifications } from './mentions';
 import { Online } from './presence';
+import { EnableNotifications } from './push';
 import { FIND_ROOM, type InboxRow } from './queries';
 import { showInForm } from './Unsaved';
 import { Alert, Form } from './ui';
@@ -62,7 +62,7 @@ export function Inbox({ me, inbox, open }: { me: TeamPeople; inbox: ReturnType<t
           </a>
         ))}
       </div>
-      <EnableNotifications />
+      <EnableNotifications isLive={inbox.isLive} />
       <footer>
         <a className="row" href="#settings">
           <Avatar {...me} />

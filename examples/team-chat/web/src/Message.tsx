@@ -12,6 +12,7 @@ import { save } from './Unsaved';
 
 export const ASSISTANT = 'backend';
 const EMOJIS = ['👍', '🎉', '😂', '👀']; // A check constraint of team.reactions has the same list.
+const GROUP_MS = 5 * 60_000; // A sender's next message within this time repeats neither the name nor the avatar.
 const day = new Intl.DateTimeFormat([], { dateStyle: 'full' }).format;
 const time = new Intl.DateTimeFormat([], { timeStyle: 'short' }).format;
 
@@ -48,6 +49,9 @@ export const Message = memo((props: Props) => {
   const { me, message, isTarget, isEditing, author, mentionable, previous, onReply, setEdited, update, remove } = props;
   const { id, room, sender, sent_at, $pending } = message;
   const name = sender === me.id ? me.name : author;
+  const startsDay = !previous || day(previous.sent_at) !== day(sent_at);
+  const [wasFirst] = useState(!previous); // Its name remains when older messages load, so that the list does not move.
+  const continues = !wasFirst && !startsDay && previous.sender === sender && +sent_at - +previous.sent_at < GROUP_MS;
   const reactions = EMOJIS.map((emoji) => {
     const all = (message.reactions as [emoji: string, sender: string][] | null)?.filter(([one]) => one === emoji) ?? [];
     const mine = all.some(([, user]) => user === me.id);
@@ -72,11 +76,17 @@ export const Message = memo((props: Props) => {
 
   return (
     <>
-      {(!previous || day(previous.sent_at) !== day(sent_at)) && <small className="day">{day(sent_at)}</small>}
-      <article ref={isTarget ? center : undefined} aria-current={isTarget} aria-busy={$pending} tabIndex={0}>
+      {startsDay && <small className="day">{day(sent_at)}</small>}
+      <article
+        ref={isTarget ? center : undefined}
+        className={continues ? 'continued' : undefined}
+        aria-current={isTarget}
+        aria-busy={$pending}
+        tabIndex={0}
+      >
         {sender === ASSISTANT ? <Logo /> : <Avatar id={sender} name={name} />}
         <div>
-          <Author id={sender} name={name} /> <small>{$pending ? 'Sending…' : time(sent_at)}</small>
+          <Author id={sender} name={name} /> <small>{$pending ? 'Sending…' : <time>{time(sent_at)}</time>}</small>
           {message.edited && <small> (edited)</small>}
           {message.reply_to && <blockquote>{message.quote ?? ($pending ? '…' : 'Deleted message')}</blockquote>}
           {isEditing ? (

@@ -66,6 +66,7 @@ export function Members({ me, room, members }: { me: TeamPeople; room: RoomRow; 
       )}
       <div className="list">
         <Alert error={opening.error} />
+        {members.length === 0 && <p className="empty muted">The members have not been loaded yet.</p>}
         {members.map(({ user_id: id, name }) => (
           <div key={id} className="row">
             <Avatar id={id} name={name} />

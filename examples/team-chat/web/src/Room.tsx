@@ -10,8 +10,10 @@ import type { TeamMessages, TeamPeople } from './kalam';
 import { mentionPattern } from './Markdown';
 import { ASSISTANT, Draft, Message } from './Message';
 import { dismiss } from './mentions';
+import { useQueued } from './offline';
 import { Closed, Members, Search } from './Panels';
 import { Online } from './presence';
+import { Mute, useCloseNotifications } from './push';
 import { CONTEXT, findContext, loadOlder, MEMBERS, MESSAGES, PAGE, TYPING } from './queries';
 import type { InboxRow, MessageRow } from './queries';
 import { save, Unsaved } from './Unsaved';
@@ -20,7 +22,10 @@ import { sendMarks, type useInbox } from './useInbox';
 
 const WRITABLE = { table: 'team.messages' } as const;
 
-export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbox: ReturnType<typeof useInbox> }) {
+/** `linked` is the id of the message whose notification the user has clicked. */
+type Props = { me: TeamPeople; room: InboxRow; inbox: ReturnType<typeof useInbox>; linked?: string };
+
+export function Room({ me, room, inbox, linked }: Props) {
   // For a search result or a distant page, the messages around it replace the newest ones.
   const [context, setContext] = useState<{ target: string; end: string }>();
   const newest = useLiveQuery(MESSAGES, [room.id, PAGE], WRITABLE);
@@ -38,7 +43,9 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
   const live = messages.status === 'live';
   // A message that has left the list stays while its editor is open, so that the unsaved text is not lost.
   const retained = edited.filter(({ $key }) => !messages.rows.some((row) => row.$key === $key));
-  const rows = [...retained, ...messages.rows.toReversed()];
+  const queued = useQueued(room.id);
+  const isMissing = inbox.isOffline && messages.status === 'loading';
+  const rows = isMissing ? queued : [...retained, ...messages.rows.toReversed()];
   const names = useMemo(() => new Map(members.map(({ user_id, name }) => [user_id, name])), [members]);
   const mentionable = useMemo(() => mentionPattern([...names.values(), 'assistant']), [names]);
   const unknown = names.size > 0 ? 'Former member' : '…'; // A loaded list contains at least the user.
@@ -83,6 +90,14 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
   }
   const showOlder = () => paging.run(() => loadOlder(client, messages).then((next) => next && setContext(next)));
 
+  useCloseNotifications(room.id);
+  const isLoaded = newest.status === 'live';
+  useEffect(() => {
+    if (linked && isLoaded) {
+      newest.rows.some(({ id }) => id === linked) ? setContext(undefined) : showContext(linked);
+    }
+  }, [linked, isLoaded]);
+
   return (
     <>
       <main>
@@ -92,6 +107,7 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
             {room.name}
             {room.peer && <Online room={room.id} user={room.peer} />}
           </h2>
+          <Mute room={room.id} />
           <IconButton icon="search" title="Search" onClick={() => setPanel('Search')} />
           <IconButton icon="people" title="Members" onClick={() => setPanel('Members')} />
         </header>
@@ -108,12 +124,13 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
                 {room.invitation && <button onClick={() => setPanel('Members')}>Invite your team</button>}
               </div>
             )}
+            {isMissing && <p className="empty muted">The messages of this room are not on this device yet.</p>}
             {rows.map((row, i) => (
               <Message
                 key={row.$key}
                 me={me}
                 message={row}
-                isTarget={row.id === context?.target}
+                isTarget={!row.$pending && row.id === (context?.target ?? linked)}
                 isEditing={edited.some(({ $key }) => $key === row.$key)}
                 author={nameOf(row.sender)}
                 mentionable={mentionable}
@@ -143,7 +160,9 @@ export function Room({ me, room, inbox }: { me: TeamPeople; room: InboxRow; inbo
           <small className="typing">
             {live && typists.map(({ sender }) => `${nameOf(sender)} is typing…`).join(' ')}
           </small>
-          {messages.status === 'reconnecting' && <p role="status">Reconnecting. Your messages will be sent later.</p>}
+          {(inbox.isOffline || messages.status === 'reconnecting') && (
+            <p role="status">Reconnecting. Your messages will be sent later.</p>
+          )}
           <Alert error={messages.error ?? membersError ?? opening.error} />
           <Unsaved />
           {room.status === 'closed' ? (

@@ -2,6 +2,7 @@ import type { ComponentProps } from 'react';
 
 const PATHS = {
   back: 'M15 5l-7 7 7 7',
+  bell: 'M4 17h16l-2-3v-4a6 6 0 00-12 0v4zM10 21h4',
   block: 'M12 3a9 9 0 100 18 9 9 0 000-18M6 6l12 12',
   chat: 'M4 5h16v12H10l-6 4zM9 11h6',
   check: 'M5 13l5 5 9-11',
@@ -9,6 +10,7 @@ const PATHS = {
   edit: 'M4 20l1-5L16 4l4 4L9 19zM13 7l4 4',
   exit: 'M10 4H5v16h5M10 12h10m-4-4l4 4-4 4',
   file: 'M18 8v8a6 6 0 01-12 0V6a4 4 0 018 0v10a2 2 0 01-4 0V8',
+  muted: 'M4 17h16l-2-3v-4a6 6 0 00-12 0v4zM10 21h4M3 3l18 18',
   people: 'M9 4a4 4 0 100 8 4 4 0 000-8M2 21c0-7 14-7 14 0M17 5c3 1 3 5 0 6m2 5q3 1 3 5',
   reply: 'M9 5l-5 5 5 5M4 10h9q7 0 7 9',
   search: 'M10 3a7 7 0 100 14 7 7 0 000-14m5 12l6 6',

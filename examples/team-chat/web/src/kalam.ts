@@ -19,6 +19,25 @@ export interface TeamCountersNew {
   total: string;
 }
 
+export interface TeamDevices {
+  user_id: string;
+  endpoint: string;
+  p256dh: string;
+  auth: string;
+  session_id: string;
+  since: string;
+  message: string | null;
+}
+export interface TeamDevicesNew {
+  user_id?: string;
+  endpoint: string;
+  p256dh: string;
+  auth: string;
+  session_id: string;
+  since?: string;
+  message?: string | null;
+}
+
 export interface TeamLatest {
   room: string;
   number: string;
@@ -96,6 +115,15 @@ export interface TeamMessagesNew {
   edited?: boolean;
 }
 
+export interface TeamMutes {
+  user_id: string;
+  room: string;
+}
+export interface TeamMutesNew {
+  user_id?: string;
+  room: string;
+}
+
 export interface TeamPeople {
   id: string;
   name: string;
@@ -112,6 +140,17 @@ export interface TeamPresence {
 export interface TeamPresenceNew {
   room: string;
   user_id?: string;
+}
+
+export interface TeamPushKeys {
+  id: number;
+  public_key: string;
+  private_key: string;
+}
+export interface TeamPushKeysNew {
+  id?: number;
+  public_key: string;
+  private_key: string;
 }
 
 export interface TeamReactions {
@@ -155,6 +194,7 @@ export interface TeamTypingNew {
 export interface Schema {
   'team.blocks': { row: TeamBlocks; new: TeamBlocksNew; allowed: object };
   'team.counters': { row: TeamCounters; new: TeamCountersNew; allowed: object };
+  'team.devices': { row: TeamDevices; new: TeamDevicesNew; allowed: object };
   'team.latest': { row: TeamLatest; new: TeamLatestNew; allowed: object };
   'team.marks': { row: TeamMarks; new: TeamMarksNew; allowed: object };
   'team.members': { row: TeamMembers; new: TeamMembersNew; allowed: object };
@@ -165,15 +205,18 @@ export interface Schema {
     UPDATE: 'body';
     RETURNING: 'DELETE' | 'INSERT' | 'UPDATE';
   } };
+  'team.mutes': { row: TeamMutes; new: TeamMutesNew; allowed: object };
   'team.people': { row: TeamPeople; new: TeamPeopleNew; allowed: {
     INSERT: 'name';
   } };
   'team.presence': { row: TeamPresence; new: TeamPresenceNew; allowed: object };
+  'team.push_keys': { row: TeamPushKeys; new: TeamPushKeysNew; allowed: object };
   'team.reactions': { row: TeamReactions; new: TeamReactionsNew; allowed: object };
   'team.rooms': { row: TeamRooms; new: TeamRoomsNew; allowed: object };
   'team.typing': { row: TeamTyping; new: TeamTypingNew; allowed: {
     INSERT: 'room';
   } };
+  'team.add_device()': { row: { result: unknown | null }; new: { url: string | null; public_key: string | null; secret: string | null; sid: string | null; }; allowed: object };
   'team.block_person()': { row: { result: unknown | null }; new: { other: string | null; }; allowed: {
     CALL: 'other';
   } };
@@ -182,6 +225,7 @@ export interface Schema {
   } };
   'team.find_admin()': { row: { result: string | null }; new: { room_id: string | null; }; allowed: object };
   'team.find_names()': { row: { result: Array<string | null> | null }; new: { body: string | null; }; allowed: object };
+  'team.find_push_key()': { row: { result: string | null }; new: { }; allowed: object };
   'team.find_room()': { row: { result: string | null }; new: { code: string | null; }; allowed: object };
   'team.has_blocked()': { row: { result: boolean | null }; new: { blocker: string | null; other: string | null; }; allowed: object };
   'team.join_room()': { row: { result: string | null }; new: { code: string | null; }; allowed: {
@@ -215,6 +259,8 @@ declare global {
       | '\n  SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later'
       | '\n  SELECT r.id, coalesce(r.name, p.name, \'Former member\') AS name, r.invitation, me.peer, me.since, me.start, me.status\n  FROM team.members me JOIN team.rooms r ON r.id = me.room\n    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room\n  WHERE me.user_id = CURRENT_USER() AND me.status <> \'left\''
       | 'DELETE FROM team.blocks WHERE user_id = CURRENT_USER() AND person = $1'
+      | 'DELETE FROM team.mutes WHERE user_id = CURRENT_USER() AND room = $1'
+      | 'INSERT INTO team.mutes (room) VALUES ($1) ON CONFLICT DO NOTHING'
       | 'INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING'
       | 'SELECT FILE_URL(attachment, 86400) AS link FROM team.messages WHERE id = $1'
       | 'SELECT id, name FROM team.people WHERE id = CURRENT_USER()'
@@ -222,9 +268,12 @@ declare global {
       | 'SELECT room, seen FROM team.marks'
       | 'SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1'
       | 'SELECT room, user_id FROM team.presence WHERE room = $1'
+      | 'SELECT team.add_device($1, $2, $3, $4)'
       | 'SELECT team.find_admin($1) AS id'
+      | 'SELECT team.find_push_key() AS key'
       | 'SELECT team.find_room($1) AS name'
       | 'SELECT user_id, person FROM team.blocks WHERE user_id = CURRENT_USER()'
+      | 'SELECT user_id, room FROM team.mutes WHERE user_id = CURRENT_USER() AND room = $1'
       | 'SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()'
       | 'SELECT user_id, room, name, since FROM team.members WHERE room = $1 ORDER BY since';
     transactions: never;
@@ -233,11 +282,26 @@ declare global {
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
 export interface Queries {
+  '\n    DELETE FROM team.devices WHERE user_id = $1 AND endpoint = $2 AND session_id = $3': {
+    params: [string | null, string | null, string | null];
+    row: never;
+  };
   '\n    SELECT CASE WHEN m.sender = CURRENT_USER() THEN \'assistant\' ELSE \'user\' END AS role,\n      concat(p.name || \': \', m.body) AS content\n    FROM team.messages m LEFT JOIN team.people p ON p.id = m.sender AND p.id <> CURRENT_USER()\n    WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT 20': {
     params: [string | number | bigint | null, string | number | bigint | null];
     row: {
       role: string | null;
       content: string | null;
+    };
+  };
+  '\n    SELECT d.p256dh, d.auth, d.session_id, m.room,\n      concat(CASE WHEN m.sender = CURRENT_USER() THEN \'Assistant\' ELSE coalesce(p.name, \'A former member\') END,\n        \' in \' || r.name) AS title,\n      left(coalesce(nullif(m.body, \'\'), m.attachment ->> \'name\'), 200) AS body\n    FROM team.messages m JOIN team.rooms r ON r.id = m.room\n      JOIN team.members me ON me.user_id = $1 AND me.room = m.room AND me.status = \'open\'\n      JOIN team.devices d ON d.user_id = me.user_id AND d.endpoint = $2\n      LEFT JOIN team.people p ON p.id = m.sender\n      LEFT JOIN team.messages question ON question.id = m.reply_to AND m.sender = CURRENT_USER()\n    WHERE m.id = $3\n      AND NOT EXISTS (SELECT FROM team.mutes WHERE user_id = me.user_id AND room = m.room)\n      AND NOT EXISTS (SELECT FROM team.blocks WHERE user_id = me.user_id AND person IN (m.sender, question.sender))': {
+    params: [string | null, string | null, string | number | bigint | null];
+    row: {
+      p256dh: string;
+      auth: string;
+      session_id: string;
+      room: string;
+      title: string | null;
+      body: string | null;
     };
   };
   '\n  DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2': {
@@ -327,8 +391,20 @@ export interface Queries {
     params: [string | null];
     row: never;
   };
+  'DELETE FROM team.mutes WHERE user_id = CURRENT_USER() AND room = $1': {
+    params: [string | number | bigint | null];
+    row: never;
+  };
   'INSERT INTO team.messages (room, reply_to, body)\n      SELECT room, id, left($1, 8000) FROM team.messages WHERE id = $2': {
     params: [string | null, string | number | bigint | null];
+    row: never;
+  };
+  'INSERT INTO team.mutes (room) VALUES ($1) ON CONFLICT DO NOTHING': {
+    params: [string | number | bigint | null];
+    row: never;
+  };
+  'INSERT INTO team.push_keys VALUES (1, $1, $2) ON CONFLICT DO NOTHING': {
+    params: [string | null, string | null];
     row: never;
   };
   'INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING': {
@@ -353,6 +429,15 @@ export interface Queries {
       name: string;
     };
     table: 'team.people';
+  };
+  'SELECT id, public_key, private_key FROM team.push_keys': {
+    params: [];
+    row: {
+      id: number;
+      public_key: string;
+      private_key: string;
+    };
+    table: 'team.push_keys';
   };
   'SELECT room, number, message, sender, preview FROM team.latest': {
     params: [];
@@ -391,10 +476,29 @@ export interface Queries {
     };
     table: 'team.presence';
   };
+  'SELECT session_id FROM system.sessions WHERE session_id = $1': {
+    params: [string | null];
+    row: {
+      session_id: string;
+    };
+    table: 'system.sessions';
+  };
+  'SELECT team.add_device($1, $2, $3, $4)': {
+    params: [string | null, string | null, string | null, string | null];
+    row: {
+      add_device: string | null;
+    };
+  };
   'SELECT team.find_admin($1) AS id': {
     params: [string | number | bigint | null];
     row: {
       id: string | null;
+    };
+  };
+  'SELECT team.find_push_key() AS key': {
+    params: [];
+    row: {
+      key: string | null;
     };
   };
   'SELECT team.find_room($1) AS name': {
@@ -410,6 +514,14 @@ export interface Queries {
       person: string;
     };
     table: 'team.blocks';
+  };
+  'SELECT user_id, room FROM team.mutes WHERE user_id = CURRENT_USER() AND room = $1': {
+    params: [string | number | bigint | null];
+    row: {
+      user_id: string;
+      room: string;
+    };
+    table: 'team.mutes';
   };
   'SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()': {
     params: [];
@@ -434,3 +546,4 @@ export interface Queries {
 declare global {
   interface KalamQueries extends Queries {}
 }
+export type PushText = Queries['\n    SELECT d.p256dh, d.auth, d.session_id, m.room,\n      concat(CASE WHEN m.sender = CURRENT_USER() THEN \'Assistant\' ELSE coalesce(p.name, \'A former member\') END,\n        \' in \' || r.name) AS title,\n      left(coalesce(nullif(m.body, \'\'), m.attachment ->> \'name\'), 200) AS body\n    FROM team.messages m JOIN team.rooms r ON r.id = m.room\n      JOIN team.members me ON me.user_id = $1 AND me.room = m.room AND me.status = \'open\'\n      JOIN team.devices d ON d.user_id = me.user_id AND d.endpoint = $2\n      LEFT JOIN team.people p ON p.id = m.sender\n      LEFT JOIN team.messages question ON question.id = m.reply_to AND m.sender = CURRENT_USER()\n    WHERE m.id = $3\n      AND NOT EXISTS (SELECT FROM team.mutes WHERE user_id = me.user_id AND room = m.room)\n      AND NOT EXISTS (SELECT FROM team.blocks WHERE user_id = me.user_id AND person IN (m.sender, question.sender))']['row'];

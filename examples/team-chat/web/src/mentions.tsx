@@ -1,21 +1,27 @@
 // The user's unread mentions, and their browser notifications.
 import { useLiveQuery } from '@kalamdb/react';
-import { useEffect, useRef, useState } from 'react';
+import { useEffect, useRef } from 'react';
 import { client, ignore } from './client';
 import type { TeamMentions } from './kalam';
 import { ASSISTANT } from './Message';
-import { DISMISS_MENTIONS, MENTION_TEXT, MENTIONS } from './queries';
+import { findSubscription } from './push';
+import { DISMISS_MENTIONS, MENTION_TEXT, MENTIONS, MUTED } from './queries';
 
-const getPermission = () => globalThis.Notification?.permission;
-
+/** Notifies the user from the open page, if the device has no push. */
 async function notify({ room, message }: TeamMentions) {
+  const user = client.currentUser()?.id;
+  if ((await findSubscription()) || (await client.sql(MUTED, [room])).length > 0) {
+    return;
+  }
   const [{ sender, name, body }] = await client.sql(MENTION_TEXT, [message]);
   const title = sender === ASSISTANT ? 'Reply from the assistant' : `${name ?? 'A former member'} mentioned you`;
   // Notifications with the same tag replace each other, so several tabs show only one.
   const notification = new Notification(title, { body: body!, tag: message });
+  const stop = client.onUser((now) => now?.id === user || notification.close());
+  notification.onclose = stop;
   notification.onclick = () => {
     focus();
-    location.assign(`#room=${room}`);
+    location.assign(`#room=${room}&message=${message}`);
     notification.close();
   };
 }
@@ -27,7 +33,7 @@ export function useMentions(open: string) {
   useEffect(() => {
     if (status === 'live') {
       for (const one of rows.filter(({ message }) => known.current?.has(message) === false)) {
-        if (getPermission() === 'granted' && !(one.room === open && document.hasFocus())) {
+        if (globalThis.Notification?.permission === 'granted' && !(one.room === open && document.hasFocus())) {
           notify(one).catch(ignore);
         }
       }
@@ -41,11 +47,4 @@ export function useMentions(open: string) {
 export function dismiss(mentions: TeamMentions[]) {
   const { room, message } = mentions.reduce((a, b) => (BigInt(a.message) > BigInt(b.message) ? a : b));
   client.sql(DISMISS_MENTIONS, [room, message]).catch(ignore);
-}
-
-/** Browsers accept a request for the permission only after a click. */
-export function EnableNotifications() {
-  const [permission, setPermission] = useState(getPermission);
-  const request = () => Notification.requestPermission().then(setPermission);
-  return permission === 'default' && <button onClick={request}>Notify me of mentions</button>;
 }

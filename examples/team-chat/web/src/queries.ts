@@ -91,6 +91,12 @@ export const MENTION_TEXT = `
 export const DISMISS_MENTIONS = `
   DELETE FROM team.mentions WHERE user_id = CURRENT_USER() AND room = $1 AND message <= $2`;
 
+export const PUSH_KEY = 'SELECT team.find_push_key() AS key';
+export const ADD_DEVICE = 'SELECT team.add_device($1, $2, $3, $4)';
+export const MUTED = 'SELECT user_id, room FROM team.mutes WHERE user_id = CURRENT_USER() AND room = $1';
+export const MUTE = 'INSERT INTO team.mutes (room) VALUES ($1) ON CONFLICT DO NOTHING';
+export const UNMUTE = 'DELETE FROM team.mutes WHERE user_id = CURRENT_USER() AND room = $1';
+
 /** The rows of team.presence outlast one lost heartbeat. */
 export const HEARTBEAT_MS = 30_000;
 export const HEARTBEAT = `

@@ -4,6 +4,7 @@ import { useEffect, useRef, useState } from 'react';
 import { client, ignore } from './client';
 import type { TeamMarks, TeamMessages } from './kalam';
 import { useMentions } from './mentions';
+import { usePreload } from './offline';
 import { useHeartbeat } from './presence';
 import { combineInbox, INBOX, type InboxRow, MARK_READ, MARK_READ_MS, MARKS, ROOMS } from './queries';
 
@@ -33,7 +34,9 @@ export function useInbox(me: string, open: string) {
   const isLoading = latest.status === 'loading' || marks.status === 'loading';
   const rows = combineInbox(me, isLoading ? [] : rooms.rows, latest.rows, [...marks.rows, ...local]);
   const mentionsIn = ({ id }: InboxRow) => mentions.rows.filter(({ room }) => room === id);
-  useHeartbeat(rooms.status === 'live', rooms.rows.length);
+  const isLive = rooms.status === 'live';
+  useHeartbeat(isLive, rooms.rows.length);
+  usePreload(rows, isLive && latest.status === 'live' && marks.status === 'live');
 
   const shown = useRef(rows); // An insert can resolve many renders after it began.
   useEffect(() => {
@@ -65,5 +68,5 @@ export function useInbox(me: string, open: string) {
   useEffect(() => rows.filter(({ last, unmarked }) => unmarked > 0 && last!.sender === me).forEach(markRead));
 
   const error = rooms.error ?? latest.error ?? marks.error ?? mentions.error;
-  return { rows, markRead, markSent, mentionsIn, error, isOffline: rooms.status === 'reconnecting' };
+  return { rows, markRead, markSent, mentionsIn, error, isLive, isOffline: rooms.status === 'reconnecting' };
 }

@@ -1,0 +1,113 @@
+// Sends a push notification for each job of the topic team.pushes. A job is acknowledged after the push service has
+// accepted it, so a crash can repeat a notification, but loses none.
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { KalamError } from '@kalamdb/client';
+import { type createConsumerClient, type RunContext, runConsumer } from '@kalamdb/consumer';
+import { generateVAPIDKeys } from 'web-push';
+import type { PushText, TeamDevices, TeamPushKeys } from '../web/src/kalam';
+import { findService, post } from './webpush';
+
+// These limits on running jobs keep a slow service, or a user's slow endpoints, from occupying the whole worker.
+const MAX_PER_USER = 20;
+const MAX_PER_SERVICE = 200;
+const CONCURRENCY = 1000;
+const POSTPONED = new Error('too many jobs are running');
+const running = new Set<{ user: string; service?: string }>();
+
+type Database = ReturnType<typeof createConsumerClient>;
+
+/** Returns the keys with which the backend signs its requests. New ones would invalidate all subscriptions. */
+async function loadKeys(db: Database): Promise<TeamPushKeys> {
+  const { publicKey, privateKey } = generateVAPIDKeys();
+  await db.sql`INSERT INTO team.push_keys VALUES (1, ${publicKey}, ${privateKey}) ON CONFLICT DO NOTHING`;
+  const [keys] = await db.sql<TeamPushKeys>`SELECT id, public_key, private_key FROM team.push_keys`;
+  return keys;
+}
+
+/** Returns the device and the text, unless something has changed that forbids the notification. */
+async function findNotification(job: RunContext, { user_id, endpoint, message }: TeamDevices) {
+  const [found] = await job.sql<PushText>`
+    SELECT d.p256dh, d.auth, d.session_id, m.room,
+      concat(CASE WHEN m.sender = CURRENT_USER() THEN 'Assistant' ELSE coalesce(p.name, 'A former member') END,
+        ' in ' || r.name) AS title,
+      left(coalesce(nullif(m.body, ''), m.attachment ->> 'name'), 200) AS body
+    FROM team.messages m JOIN team.rooms r ON r.id = m.room
+      JOIN team.members me ON me.user_id = ${user_id} AND me.room = m.room AND me.status = 'open'
+      JOIN team.devices d ON d.user_id = me.user_id AND d.endpoint = ${endpoint}
+      LEFT JOIN team.people p ON p.id = m.sender
+      LEFT JOIN team.messages question ON question.id = m.reply_to AND m.sender = CURRENT_USER()
+    WHERE m.id = ${message}
+      AND NOT EXISTS (SELECT FROM team.mutes WHERE user_id = me.user_id AND room = m.room)
+      AND NOT EXISTS (SELECT FROM team.blocks WHERE user_id = me.user_id AND person IN (m.sender, question.sender))`;
+  return found as PushText | undefined;
+}
+
+/** A logout, a new password and a ban all end a session. Only its user can see it, so the query runs as that user. */
+async function checkSession(job: RunContext, user: string, id: string): Promise<'active' | 'ended' | 'unknown'> {
+  try {
+    const rows = await job.asUser(user).sql`SELECT session_id FROM system.sessions WHERE session_id = ${id}`;
+    return rows.length > 0 ? 'active' : 'ended';
+  } catch (error) {
+    return (error as KalamError).sqlstate === '42704' ? 'ended' : 'unknown'; // 42704: the account is deleted
+  }
+}
+
+async function notify(job: RunContext, device: TeamDevices, keys: TeamPushKeys): Promise<void> {
+  const { user_id: user, endpoint, message } = device;
+  const found = await findNotification(job, device);
+  if (!found) {
+    return;
+  }
+  const { session_id, room, title, body } = found;
+  // The page may have registered the device again since, with a new session.
+  const remove = () => job.sql`
+    DELETE FROM team.devices WHERE user_id = ${user} AND endpoint = ${endpoint} AND session_id = ${session_id}`;
+  const service = findService(endpoint);
+  const session = await checkSession(job, user, session_id);
+  if (!service || session === 'ended') {
+    return void (await remove());
+  }
+
+  const payload = JSON.stringify({ user, room, message, ...(session === 'active' && { title, body }) });
+  const status = await post({ ...found, endpoint }, payload, keys);
+  if (status === 404 || status === 410) {
+    await remove();
+  } else if (status === 429 || status >= 500) {
+    throw new Error(`the service ${service} responded with status ${status}`);
+  } else if (status >= 300) {
+    console.warn(`push: the service ${service} rejected a notification with status ${status}`);
+  }
+}
+
+/** Works like `notify`, but postpones the job if too many are running for its user or its service. */
+async function notifyWithinLimits(job: RunContext, device: TeamDevices, keys: TeamPushKeys): Promise<void> {
+  const entry = { user: device.user_id, service: findService(device.endpoint) };
+  const count = (field: keyof typeof entry) => [...running].filter((one) => one[field] === entry[field]).length;
+  if (count('user') >= MAX_PER_USER || count('service') >= MAX_PER_SERVICE) {
+    throw POSTPONED;
+  }
+  running.add(entry);
+  await notify(job, device, keys).finally(() => running.delete(entry));
+}
+
+export async function sendPushes(db: Database, stopSignal: AbortSignal): Promise<void> {
+  const keys = await loadKeys(db).catch((error) => console.warn(`push: cannot load the keys: ${error}`));
+  if (!keys) {
+    await sleep(2000);
+    return stopSignal.aborted ? undefined : sendPushes(db, stopSignal);
+  }
+  await runConsumer<TeamDevices>({
+    client: db,
+    name: 'push',
+    topic: 'team.pushes',
+    groupId: 'push',
+    start: 'earliest',
+    concurrency: CONCURRENCY,
+    orderBy: ({ partition_id, offset }) => `${partition_id} ${offset}`, // No job waits for another.
+    // After an error, the topic delivers the job again, with a delay that grows from one second to five minutes.
+    retry: { maxAttempts: 1, maxBackoffMs: 1000 },
+    onError: ({ error }) => error === POSTPONED || console.warn(`push: ${error}`),
+    stopSignal,
+    onChange: (job, { data }) => notifyWithinLimits(job, data, keys),
+  });
+}

@@ -1,0 +1,54 @@
+// Posts a notification to a browser's push service. Users choose the URL, so nothing about it is trusted.
+import { lookup } from 'node:dns';
+import { request } from 'node:https';
+import { BlockList, type LookupFunction } from 'node:net';
+import { generateRequestDetails } from 'web-push';
+import type { TeamDevices, TeamPushKeys } from '../web/src/kalam';
+
+/** The push services of Chrome, Firefox, Safari and Edge. A leading dot matches the subdomains. */
+const SERVICES = ['fcm.googleapis.com', 'updates.push.services.mozilla.com', '.push.apple.com', '.notify.windows.com'];
+/** The address at which a push service can contact you. */
+const CONTACT = process.env.PUSH_CONTACT || 'mailto:postmaster@example.org';
+
+/** Returns the entry of SERVICES for an endpoint, or undefined if the backend must not request it. */
+export function findService(endpoint: string): string | undefined {
+  const url = URL.parse(endpoint);
+  if (url?.protocol !== 'https:' || url.port || url.username || url.password) {
+    return undefined;
+  }
+  return SERVICES.find((name) => (name.startsWith('.') ? url.hostname.endsWith(name) : url.hostname === name));
+}
+
+const PRIVATE = new BlockList();
+for (const range of `0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.168.0.0/16
+  224.0.0.0/3 ::/127 fc00::/7 fe80::/9`.split(/\s+/)) {
+  const [address, bits] = range.split('/');
+  PRIVATE.addSubnet(address, Number(bits), address.includes(':') ? 'ipv6' : 'ipv4');
+}
+
+/** Resolves a name for the connection itself, because an earlier check could receive another address. */
+const lookupPublic: LookupFunction = (host, options, done) =>
+  lookup(host, { ...options, all: true }, (error, found) => {
+    if (error || found.some(({ address, family }) => PRIVATE.check(address, family === 6 ? 'ipv6' : 'ipv4'))) {
+      done(error ?? new Error(`${host} has a private address`), '');
+    } else {
+      done(null, options.all ? found : found[0].address, found[0].family);
+    }
+  });
+
+/** Encrypts and posts a payload, and returns the HTTP status. Follows no redirect, and waits at most ten seconds. */
+export async function post(
+  device: Pick<TeamDevices, 'endpoint' | 'p256dh' | 'auth'>,
+  text: string,
+  keys: TeamPushKeys,
+) {
+  const vapidDetails = { subject: CONTACT, publicKey: keys.public_key, privateKey: keys.private_key };
+  const subscription = { endpoint: device.endpoint, keys: device };
+  const { headers, body } = generateRequestDetails(subscription, text, { vapidDetails, TTL: 86_400, urgency: 'high' });
+  const options = { method: 'POST', headers, lookup: lookupPublic, signal: AbortSignal.timeout(10_000) };
+  return new Promise<number>((resolve, reject) => {
+    request(device.endpoint, options, (response) => resolve(response.resume().statusCode!))
+      .on('error', reject)
+      .end(body);
+  });
+}

@@ -1,0 +1,55 @@
+/// <reference lib="webworker" />
+// The service worker, which opens the page without a network and shows push notifications. It handles no request to
+// the database, because the SDK stores the rows and the queued writes itself.
+import { matchPrecache, precacheAndRoute } from 'workbox-precaching';
+import { registerRoute } from 'workbox-routing';
+import { NetworkOnly } from 'workbox-strategies';
+import { readUser } from './login';
+
+declare const self: ServiceWorkerGlobalScope;
+
+self.addEventListener('install', () => self.skipWaiting());
+self.addEventListener('activate', (event) => event.waitUntil(self.clients.claim()));
+
+if (import.meta.env.PROD) {
+  // The network comes first, so one reload shows a new release. The stored page always matches the stored scripts.
+  const network = new NetworkOnly({ networkTimeoutSeconds: 3 });
+  registerRoute(
+    ({ url, sameOrigin }) => sameOrigin && url.pathname === '/',
+    async (options) => {
+      const response = await network.handle(options).catch(Response.error);
+      const hasFailed = response.type === 'error' || response.status >= 500;
+      return (hasFailed && (await matchPrecache('index.html'))) || response;
+    },
+  );
+  precacheAndRoute(self.__WB_MANIFEST); // The build inserts the list of its files.
+}
+
+/** Safari requires a notification for every push. If the push is for another user, it has no text and no link. */
+async function show({ user, room, message, title, body }: Record<string, string | undefined>) {
+  const isForUser = user !== undefined && user === (await readUser());
+  // Notifications with the same tag replace each other, so a repeated push is harmless.
+  const options = isForUser ? { body, tag: message, data: { room, message } } : { tag: 'other' };
+  await self.registration.showNotification((isForUser && title) || 'New message', {
+    icon: '/icon-192.png',
+    ...options,
+  });
+
+  if (isForUser && user !== (await readUser())) {
+    (await self.registration.getNotifications({ tag: message })).forEach((one) => one.close()); // just logged out
+  }
+  for (const page of await self.clients.matchAll()) {
+    page.postMessage('notified'); // The page closes the notification if it shows that room.
+  }
+}
+self.addEventListener('push', (event) => event.waitUntil(show(event.data?.json() ?? {})));
+
+async function openMessage(data: Record<string, string> | null) {
+  const url = data ? `/#${new URLSearchParams(data)}` : '/';
+  const [page] = await self.clients.matchAll({ type: 'window' });
+  await (page ? Promise.all([page.focus(), page.navigate(url)]) : self.clients.openWindow(url));
+}
+self.addEventListener('notificationclick', (event) => {
+  event.notification.close();
+  event.waitUntil(openMessage(event.notification.data));
+});
