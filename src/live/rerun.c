@@ -466,7 +466,7 @@ static void send_update(struct kl_live__rerun *r) {
     r->sent_began_ns = r->run.began_ns;
     for (struct kl_live__member *m = TAILQ_FIRST(&r->members); m != NULL; m = TAILQ_NEXT(m, rerun_link)) {
         if (!m->awaits_next_run && (has_changed || !m->has_result)) {
-            KL_ASSERT(m->viewer == NULL || m->viewer->admission != NULL);
+            KL_ASSERT(!r->query->has_viewers || m->viewer->admission != NULL);
             kl_live__member_send(m, r->update, diff);
             m->has_result = true;
         }
@@ -519,6 +519,11 @@ static void rebind_query(struct kl_live__rerun *r) {
     kl_err_clear(&r->run.err);
     r->rebinding.rc = kl_live__query_bind_again(planner, r->query, &session, &r->rebinding.query, &r->run.err);
     r->rebinding.awaits_reopening = kl__awaits_reopening(planner.engine, cat, r->rebinding.rc);
+
+    /* The members of a result without viewers are never tested, so no other user's viewer may find it by this query. */
+    if (r->rebinding.rc == KL_OK && !r->query->has_viewers) {
+        r->rebinding.query->has_viewers = false;
+    }
 }
 
 /* Installs the query that was bound again, and marks it for another run. Ends the members instead if they need other
@@ -809,6 +814,7 @@ static struct kl_live__rerun *create_rerun(struct kl_live__member *m) {
 
 /* Adds a member, and schedules its first update. */
 static void add_member(struct kl_live__rerun *r, struct kl_live__member *m) {
+    KL_ASSERT(m->query->has_viewers == r->query->has_viewers);
     m->rerun = r;
     m->awaits_next_run = r->state == RUNNING;
     TAILQ_INSERT_TAIL(&r->members, m, rerun_link);

@@ -251,6 +251,20 @@ function randomQueries(r: Random): [kind: string | null, sql: string][] {
   });
 }
 
+test('a new viewer never joins the result of an outsider that was bound again after a migration', async () => {
+  await createChat();
+  // A viewer finds only the results in one bucket of a hash table, and an outsider's bucket depends on the name.
+  const queries = ['SELECT id FROM s.messages WHERE room = 1 ORDER BY id LIMIT 5'];
+  for (let round = 0; round < 24; round++) {
+    const watchers = [await Watcher.open(await server.createUser(`outsider${round}`), queries)];
+    await root.ok(`ALTER TABLE s.messages ADD COLUMN added${round} INT`);
+    await checkAll(watchers, 'the migration');
+    watchers.push(await Watcher.open(users[0], queries));
+    await checkAll(watchers, 'a member has subscribed');
+    await closeAll(watchers);
+  }
+});
+
 /** Returns statements that replace the policies of a table. `reads` is added to them as a permissive policy. */
 function randomPolicies(r: Random, table: string, reads?: string): string {
   const policies = {
@@ -316,6 +330,11 @@ test('each user receives the rows of its own SELECT under random queries, polici
         : `BEGIN; ${writes.join(';\n')}; COMMIT`;
       if (round > 0) await root.all(script);
       await checkAll(watchers, script);
+      if (changesPolicies) {
+        const newcomers = await watch(queries.map(([, sql]) => sql));
+        await checkAll([...watchers, ...newcomers], `${script}, and new subscriptions`);
+        await closeAll(newcomers);
+      }
 
       const reasons = await reasonsOf(watchers);
       const sharers = queries.map((_, i) => reasons.filter((list) => list[i] === null).length);
