@@ -116,8 +116,10 @@ for (const [name, config] of Object.entries(configs)) {
     const nodes = await start(t, config);
     await makeLeader(nodes[0]);
     await nodes[2].kill();
+    // A new leader keeps its log until it knows the other members' positions, and a node that replays it copies no file.
     await eventually(async () => {
-      await nodes[0].root().ok('CLUSTER PURGE 1000000000');
+      const [{ upto }] = await nodes[0].root().objects('CLUSTER PURGE 1000000000');
+      assert.ok(Number(upto) > 0);
     });
     toggleBit(largestTableFile(nodes[0]));
     rmSync(nodes[2].dataDir, { recursive: true });
