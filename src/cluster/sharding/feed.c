@@ -234,6 +234,16 @@ struct fetch {
     struct kl_reader pieces;
 };
 
+static void fetch_init(struct fetch *f, struct kl_engine *e) {
+    *f = (struct fetch){.engine = e};
+    kl_buf_init(&f->entry, ENTRY_MAX);
+}
+
+static void fetch_deinit(struct fetch *f) {
+    kl_buf_deinit(&f->response);
+    kl_buf_deinit(&f->entry);
+}
+
 /* Assembles the entry after a position in f->entry. Returns KL_E_END if it does not exist yet, or if it is not in the
  * last response and may_request is false. */
 static enum kl_rc next_entry(struct fetch *f, struct kl__feed_position at, bool may_request, struct kl_err *err) {
@@ -321,40 +331,46 @@ static bool can_merge(unsigned earlier, unsigned next, size_t bytes) {
     return (earlier & (REVOKES_TOKEN | CHANGES_ACCESS)) == 0 || bytes <= REVOCATION_BYTES;
 }
 
-enum kl_rc kl__feed_fetch(
-    struct kl_engine *e, struct kl__feed_position *at, uint64_t last, struct kl_batch *out, struct kl_err *err) {
-    struct fetch f = {.engine = e};
+/* Works like kl__feed_fetch, but begins with the entries that remain in the last response. */
+static enum kl_rc merge_entries(
+    struct fetch *f, struct kl__feed_position *at, uint64_t last, struct kl_batch *out, struct kl_err *err) {
+    struct kl_engine *e = f->engine;
     enum kl_rc rc = KL_OK;
     unsigned merged = 0;
-    kl_buf_init(&f.entry, ENTRY_MAX);
 
     /* Only the first entry may send requests, because a request confirms all earlier entries. */
     for (bool is_first = true; at->position < last && kl_batch_bytes(out) < KL__SHARDING_PAGE_BYTES; is_first = false) {
         size_t first = kl_batch_count(out);
         int64_t seq = at->seq;
+        const struct kl_reader unread = f->pieces;
         kl_batch_save_point(out);
-        rc = next_entry(&f, *at, is_first, err);
+        rc = next_entry(f, *at, is_first, err);
         if (rc == KL_OK) {
-            rc = kl__entry_to_batch(kl_buf_view(&f.entry), out, &seq, err);
+            rc = kl__entry_to_batch(kl_buf_view(&f->entry), out, &seq, err);
         }
 
-        /* An entry that is rolled back does not advance *at, so the next call fetches it again, as its first. */
+        /* An entry that is rolled back does not advance *at, and is the first one of the next call. */
         unsigned next = kl__is_joining(e) ? 0 : classify_entry(e, out, first);
         if (rc != KL_OK || (!is_first && !can_merge(merged, next, kl_batch_bytes(out)))) {
             kl_batch_rollback(out);
+            f->pieces = rc == KL_OK ? unread : (struct kl_reader){0};
             break;
         }
         kl_batch_release_save_point(out);
-        *at = kl__feed_next(*at, kl_buf_view(&f.entry), seq);
+        *at = kl__feed_next(*at, kl_buf_view(&f->entry), seq);
         merged |= next;
         if (merged & NEEDS_OWN_COMMIT) {
             break;
         }
     }
-
-    kl_buf_deinit(&f.response);
-    kl_buf_deinit(&f.entry);
     return rc == KL_E_END ? KL_OK : rc;
+}
+
+enum kl_rc kl__feed_fetch(
+    struct kl_engine *e, struct kl__feed_position *at, uint64_t last, struct kl_batch *out, struct kl_err *err) {
+    __attribute__((cleanup(fetch_deinit))) struct fetch f;
+    fetch_init(&f, e);
+    return merge_entries(&f, at, last, out, err);
 }
 
 /* The state of the group when it requested feed entries. */
@@ -399,26 +415,33 @@ static enum kl_rc commit_entries(
     return kl__sharding_import(e, import, err);
 }
 
-/* Fetches the next feed entries, and commits them as one log entry. */
+/* Fetches the next feed entries, and commits all of them, in as few log entries as possible. A request for each commit
+ * would let a distant group fall behind by several round trips with each migration. */
 static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
     struct kl__feed_position at;
     KL_TRY(kl__feed_position_at(e, NULL, &at, err));
-    struct origin before = {.position = at.position, .promised = e->sharding->promised};
-    kl_auto_batch *batch = kl_batch_new(e->options.store);
-    enum kl_rc rc = kl__feed_fetch(e, &at, UINT64_MAX, batch, err);
-    if (rc == KL_E_NOT_FOUND) {
-        return copy_again(e, err);
-    }
-    KL_TRY(rc);
-    if (at.position == before.position) {
-        return KL_OK;
-    }
+    struct origin before = {.promised = e->sharding->promised};
+    __attribute__((cleanup(fetch_deinit))) struct fetch f;
+    fetch_init(&f, e);
+    do {
+        kl_auto_batch *batch = kl_batch_new(e->options.store);
+        before.position = at.position;
+        enum kl_rc rc = merge_entries(&f, &at, UINT64_MAX, batch, err);
+        if (rc == KL_E_NOT_FOUND) {
+            return copy_again(e, err);
+        }
+        KL_TRY(rc);
+        if (at.position == before.position) {
+            return KL_OK;
+        }
 
-    /* This node may have lost and regained its leadership during the request. Applying older entries after newer ones
-     * would move the shard map back, so complete_entries compares the position again on the writer thread. */
-    struct kl__import import = {.batch = batch, .check = complete_entries, .ctx = &before};
-    before.import = &import;
-    return commit_entries(e, &import, at, err);
+        /* This node may have lost and regained its leadership since the request. Applying older entries after newer
+         * ones would move the shard map back, so complete_entries compares the position again on the writer thread. */
+        struct kl__import import = {.batch = batch, .check = complete_entries, .ctx = &before};
+        before.import = &import;
+        KL_TRY(commit_entries(e, &import, at, err));
+    } while (f.pieces.ptr != f.pieces.end && !e->stopping && !kl__is_joining(e));
+    return KL_OK;
 }
 
 void *kl__feed_main(void *engine) {
