@@ -105,6 +105,7 @@ struct kl_net__conn {
     struct kl_buf unread;            /* input that has been received; consumed up to unread_at */
     size_t unread_at;
     bool input_ended;
+    bool is_dismissed; /* the server has ended the input, so its end does not show that the client is gone */
     enum { KL_CONN_NO_OUTPUT, KL_CONN_SENDING, KL_CONN_SENT, KL_CONN_SEND_FAILED } output;
     struct iovec unsent[KL_NET__OUTPUT_PARTS]; /* borrowed from the request */
     bool is_last_output;                       /* the current write completes the response */

@@ -46,8 +46,9 @@ bool kl_net__is_stale(const struct kl_net *n) {
 /* The connections close in a later event. A request that has already arrived still gets its response. */
 static void close_idle_connections(struct kl_net__loop *l) {
     for (struct kl_net__link *at = l->conns.next; at != &l->conns; at = at->next) {
-        const struct kl_net__conn *c = KL_CONTAINER_OF(at, struct kl_net__conn, link);
+        struct kl_net__conn *c = KL_CONTAINER_OF(at, struct kl_net__conn, link);
         if (c->state == KL_CONN_IDLE && c->tunnel == NULL) {
+            c->is_dismissed = true;
             (void)shutdown(c->transport.fd, SHUT_RD);
         }
     }

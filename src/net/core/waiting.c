@@ -27,13 +27,19 @@
 
 /* ---- disconnected clients ---- */
 
+/* Returns true if the state of a connection and the result of polling it show that the client is gone. */
+static bool has_disconnected(const struct kl_net__conn *c, int events) {
+    bool has_input_ended = c->input_ended || (events & POLLRDHUP);
+    return (has_input_ended && !c->is_dismissed) || (events & (POLLHUP | POLLERR));
+}
+
 /* Cancels the requests whose clients have disconnected. A TLS client can end its input without closing its socket. */
 static void cancel_abandoned(struct kl_net__request **batch, struct pollfd *fds, nfds_t n) {
     if (poll(fds, n, 0) < 0) {
         return;
     }
     for (nfds_t i = 0; i < n; i++) {
-        if (batch[i]->conn->input_ended || fds[i].revents & (POLLRDHUP | POLLHUP | POLLERR)) {
+        if (has_disconnected(batch[i]->conn, fds[i].revents)) {
             kl_net__cancel(batch[i]);
         }
     }
@@ -43,7 +49,7 @@ static int fd_of(const struct kl_net__request *r) { return r->conn->transport.fd
 
 bool kl_net__is_abandoned(const struct kl_net__request *r) {
     struct pollfd fd = {.fd = fd_of(r), .events = POLLRDHUP};
-    return r->conn->input_ended || (poll(&fd, 1, 0) > 0 && fd.revents & (POLLRDHUP | POLLHUP | POLLERR));
+    return has_disconnected(r->conn, poll(&fd, 1, 0) > 0 ? fd.revents : 0);
 }
 
 /* Checks all requests that wait for an asynchronous operation, and calls their endpoints. Cancels a request if
