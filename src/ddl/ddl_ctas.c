@@ -242,7 +242,7 @@ static void insert_remotely(struct kl__run *r) {
             .collect = read_count,
             .ctx = c};
         c->optimistic.rc = kl__task_run(r->engine, &q, err);
-        kl__task_end(r->engine, q.job);
+        kl__task_end(r->engine, q.job, NULL);
     }
     kl_buf_deinit(&input);
     kl__run_to_loop(r, remote_done);

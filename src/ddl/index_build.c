@@ -446,7 +446,7 @@ static enum kl_rc fill_in_groups(struct build *b) {
         .input = kl_buf_view(&input),
         .until = b->until};
     enum kl_rc rc = kl__task_run(b->engine, &q, &b->err);
-    kl__task_end(b->engine, q.job);
+    kl__task_end(b->engine, q.job, NULL);
     return rc;
 }
 

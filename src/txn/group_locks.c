@@ -20,7 +20,10 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define LEASE_MS 10000 /* a proxy expires after this time, and its owner gives up after half of it */
+/* Without a renewal, a proxy expires after LEASE_MS, and its owner considers the locks lost after LOST_MS. An owner of
+ * version 0.1.0 does so after five seconds, so the lease cannot be shorter. */
+#define LEASE_MS 6000
+#define LOST_MS 4000
 #define RENEW_MS 500
 #define REQUEST_MS 1000
 #define STEP_MS 5 /* interval at which released tokens are noticed */
@@ -41,7 +44,7 @@ struct claim {
     uint64_t serial; /* the first request that lists the claim */
     uint32_t table;
     enum kl_lock_mode mode;
-    bool is_granted;
+    bool is_optional, is_granted;
 };
 
 struct lease {
@@ -56,7 +59,8 @@ struct lease {
     uint64_t release_serial;   /* the first request that reports the latest release, or 0 once it is confirmed */
     uint64_t release_position; /* the feed position that includes the owner's commit */
     int64_t renewed_ms;        /* when the latest successful request was sent */
-    uint64_t round;            /* the latest round of the background task that has visited the lease */
+    struct kl__delay_budget own_delays; /* for the slow commits of the owner's group */
+    uint64_t round;                     /* the latest round of the background task that has visited the lease */
 };
 
 struct proxy {
@@ -268,6 +272,16 @@ static void confirm_lease(struct kl_engine *e, struct lease *l, uint64_t serial,
     }
 }
 
+/* Returns true if a lease must be given up, because its proxy may expire. One with only optional locks is kept, or the
+ * owner's next statement would have to wait for its own former proxy. */
+static bool is_lost(const struct lease *l) {
+    bool has_required = false;
+    for (const struct claim *c = l->claims; c < l->claims + l->n_claims; c++) {
+        has_required |= !c->is_optional;
+    }
+    return (has_required || l->n_claims == 0) && kl_clock_mono_ms() - l->renewed_ms >= LOST_MS;
+}
+
 /* Sends a lease's locks to its group, and may free the lease. Releases the mutex during the request. */
 static enum kl_rc send_lease(struct kl__group_locks *all, struct lease *l, struct kl_err *err) {
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf body = {0}, response = {0};
@@ -289,10 +303,24 @@ static enum kl_rc send_lease(struct kl__group_locks *all, struct lease *l, struc
         confirm_lease(all->engine, l, serial, outcome == GRANTED, response.data[1] != 0);
     }
     bool is_released = l->n_claims == 0 && l->release_serial == 0;
-    if (is_released || outcome == LOST || kl_clock_mono_ms() - l->renewed_ms >= LEASE_MS / 2) {
+    if (is_released || outcome == LOST || is_lost(l)) {
         remove_lease(all, link);
     }
     return rc;
+}
+
+/* Gives up a lease's optional locks once this group's slow commits have prolonged them too much. The owner may be
+ * waiting for such a commit, so it cannot do that itself. */
+static void revoke_if_delayed(struct kl_engine *e, struct lease *l) {
+    const int64_t since_ms = e->replication.quorum_awaited_ms;
+    if (since_ms == 0 || !kl__delay_charge(&l->own_delays, since_ms)) {
+        return;
+    }
+    for (const struct claim *c = l->claims; c < l->claims + l->n_claims; c++) {
+        if (c->is_optional && c->is_granted) {
+            kl__token_revoke(e->locks, c->token, false);
+        }
+    }
 }
 
 /* Renews and releases the leases until none is left. */
@@ -305,8 +333,11 @@ static void keep_leases(struct kl_task *t) {
         for (struct lease *l = all->leases; l != NULL;) {
             bool is_new = l->round != round;
             l->round = round;
+            revoke_if_delayed(all->engine, l);
             drop_released(all->engine, l);
-            if (is_new && (l->release_serial != 0 || kl_clock_mono_ms() - l->renewed_ms >= RENEW_MS)) {
+            bool is_due = l->release_serial != 0 || kl_clock_mono_ms() - l->renewed_ms >= RENEW_MS;
+            /* Requests to an offline group would delay the renewals in the others. */
+            if (is_new && is_due && (is_lost(l) || !kl__group_is_silent(all->engine, l->group))) {
                 (void)send_lease(all, l, &(struct kl_err){0});
                 l = all->leases;
             } else {
@@ -337,7 +368,8 @@ static struct lease *open_lease(struct kl__group_locks *all, const struct kl__lo
         .locker = me,
         .group = group,
         .is_open = me->is_open,
-        .renewed_ms = kl_clock_mono_ms()};
+        .renewed_ms = kl_clock_mono_ms(),
+        .own_delays.charged_until_ms = kl_clock_mono_ms()};
     snprintf(l->name, sizeof(l->name), "%.*s", KL_FMT(me->name));
     snprintf(l->user, sizeof(l->user), "%.*s", KL_FMT(me->user));
     return all->leases = l;
@@ -366,7 +398,8 @@ static enum kl_rc try_lock(
         l->claims[l->n_claims++] = (struct claim){.token = kl__token_acquire(me, lock->is_optional),
             .serial = l->serial + 1,
             .table = lock->table,
-            .mode = lock->mode};
+            .mode = lock->mode,
+            .is_optional = lock->is_optional};
     } else if (l->claims[i].is_granted) {
         return KL_OK;
     }
@@ -399,6 +432,7 @@ enum kl_rc kl__lock_in_group(
         pthread_mutex_lock(&all->leases_lock);
         enum kl_rc rc = try_lock(all, me, lock, err);
         pthread_mutex_unlock(&all->leases_lock);
+        kl__group_charge_wait(e, lock->group, &me->group_delays, since_ms, responded_ms);
         if (rc != KL_E_LOCKED && rc != KL_E_CLUSTER_UNAVAILABLE) {
             return rc;
         }
@@ -406,9 +440,6 @@ enum kl_rc kl__lock_in_group(
         kl_err_clear(err);
         const int64_t now_ms = kl_clock_mono_ms(), waited_ms = now_ms - since_ms;
         responded_ms = rc == KL_E_LOCKED ? now_ms : responded_ms;
-        if (now_ms - responded_ms >= KL__GROUP_LATE_MS) {
-            kl__group_set_stalled(e, lock->group);
-        }
         if (!lock->is_optional && is_online(e, lock->group)) {
             KL_TRY(kl__group_check_timely(e, lock->group, err));
         }

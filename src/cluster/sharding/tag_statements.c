@@ -319,7 +319,7 @@ enum kl_rc kl__change_tags(struct kl__ddl *d, struct kl_err *err) {
         return REJECT(err, "cannot change a placement while a restore or another such change is running");
     }
     enum kl_rc rc = run_change(&x, &d->run->ctx.until, err);
-    kl__task_end(e, x.job);
+    kl__task_end(e, x.job, NULL);
     kl_buf_deinit(&x.prefixes);
 
     const char *outcome = c->action == KL_CLUSTER_CREATE_PLACEMENT ? "created" : "altered";

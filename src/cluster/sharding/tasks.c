@@ -8,7 +8,7 @@
 #define WAIT_MS 100     /* time for which a request waits for the result */
 #define CALL_MS 3000    /* timeout of a request */
 #define DEFER_MS 1000   /* delay of a job that waits for an unavailable group */
-#define OUTAGE_MS 30000 /* a statement that is not urgent fails if a group is unavailable for this long */
+#define OUTAGE_MS 30000 /* a statement without a budget fails if a group is unavailable for this long */
 #define SWEEP_MS 200
 #define NUMBER_END 9 /* offset of the end of a record's number */
 
@@ -92,6 +92,7 @@ struct run {
     uint64_t number;
     uint64_t position; /* the feed position that a group needs; a group that lags would never reach a moving one */
     int64_t first_id;  /* identifies the term in which the task began */
+    int64_t since_ms;  /* when the wait for the groups began */
     int64_t failing_ms[KL_RAFT_GROUPS_MAX]; /* when the first of a group's consecutive failed calls began, or 0 */
     bool has_reported[KL_RAFT_GROUPS_MAX];
     struct report {
@@ -161,12 +162,15 @@ static enum kl_rc call_group(
         return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %u is unavailable", group);
     }
     if (group != 0) {
-        int64_t since_ms = x->failing_ms[group] != 0 ? x->failing_ms[group] : kl_clock_mono_ms();
-        int64_t left_ms = x->request->is_urgent ? since_ms + KL__GROUP_LATE_MS - kl_clock_mono_ms() : CALL_MS;
-        int64_t timeout_ms = KL_MAX(KL_MIN(left_ms, (int64_t)CALL_MS), (int64_t)WAIT_MS);
+        struct kl__delay_budget *budget = x->request->budget;
+        int64_t sent_ms = x->failing_ms[group] != 0 ? x->failing_ms[group] : kl_clock_mono_ms();
+        int64_t timeout_ms = budget != NULL ? KL_MIN(kl__delay_left_ms(budget), (int64_t)CALL_MS) : CALL_MS;
         const struct kl__group_request q = {group, "groups/task", kl_buf_view(&body), timeout_ms};
         enum kl_rc rc = kl__sharding_call(x->engine, q, &x->response, ret, err);
-        x->failing_ms[group] = is_outage(rc) ? since_ms : 0;
+        x->failing_ms[group] = is_outage(rc) ? sent_ms : 0;
+        if (budget != NULL) {
+            kl__group_charge_wait(x->engine, group, budget, x->since_ms, sent_ms);
+        }
         return rc;
     }
     struct kl__sharding_call call = {.engine = x->engine, .response = &x->response};
@@ -229,13 +233,7 @@ static enum kl_rc check_stop(const struct run *x, struct kl_err *err) {
 /* Fails if a group that has not reported is late. */
 static enum kl_rc check_timely(const struct run *x, struct kl_err *err) {
     for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
-        if (!is_awaited(x, group)) {
-            continue;
-        }
-        if (x->failing_ms[group] != 0 && kl_clock_mono_ms() - x->failing_ms[group] >= KL__GROUP_LATE_MS) {
-            kl__group_set_stalled(x->engine, group);
-        }
-        KL_TRY(kl__group_check_timely(x->engine, group, err));
+        KL_TRY(is_awaited(x, group) ? kl__group_check_timely(x->engine, group, err) : KL_OK);
     }
     return KL_OK;
 }
@@ -271,7 +269,7 @@ static enum kl_rc await_groups(struct run *x, struct kl_err *err) {
                 continue;
             }
             KL_TRY(check_stop(x, err));
-            KL_TRY(q->is_urgent ? check_timely(x, err) : KL_OK);
+            KL_TRY(q->budget != NULL ? check_timely(x, err) : KL_OK);
             KL_TRY(wait_ms > 0 ? kl_deadline_check(q->until, err) : KL_OK);
             enum kl_rc rc = call_group(x, group, wait_ms, &r, err);
             if (is_outage(rc)) {
@@ -343,6 +341,7 @@ static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q
     struct run x = {.engine = e, .request = q, .first_id = e->first_id};
     KL_TRY(kl__sharding_change(e, put_record, &x, err));
     x.position = e->sharding->feed_position;
+    x.since_ms = kl_clock_mono_ms();
     kl_pool_wait_begin();
     enum kl_rc rc = complete_task(&x, err);
     if (rc == KL_OK && q->kind != NULL && q->kind->is_barrier) {
@@ -358,11 +357,11 @@ static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q
 
 /* Polls a group for a job that has no task, until it responds and is timely. It responds once it has the position. */
 static enum kl_rc probe_group(struct run *x, uint16_t group, struct kl_err *err) {
-    const int64_t since_ms = kl_clock_mono_ms();
+    x->since_ms = kl_clock_mono_ms();
+    *x->request->budget = (struct kl__delay_budget){0}; /* the caller holds no lock, so each group gets the full time */
     for (;; kl__sharding_sleep(x->engine, WAIT_MS)) {
         KL_TRY(check_stop(x, err));
         KL_TRY(kl_deadline_check(x->request->until, err));
-        x->failing_ms[group] = since_ms;
         enum kl_rc rc = call_group(x, group, 0, &(struct kl_reader){0}, err);
         bool has_responded = rc == KL_E_CANCELLED;
         if (has_responded && kl__group_is_timely(x->engine, group)) {
@@ -372,7 +371,7 @@ static enum kl_rc probe_group(struct run *x, uint16_t group, struct kl_err *err)
         if (!has_responded && !is_outage(rc)) {
             return rc;
         }
-        if (kl_clock_mono_ms() - since_ms >= KL__GROUP_LATE_MS) {
+        if (kl_clock_mono_ms() - x->since_ms >= KL__GROUP_LATE_MS) {
             kl_err_clear(err);
             KL_TRY(kl__group_check_timely(x->engine, group, err)); /* that cause ends as soon as the group is back */
             kl__group_set_stalled(x->engine, group);
@@ -385,7 +384,7 @@ static enum kl_rc probe_group(struct run *x, uint16_t group, struct kl_err *err)
 static enum kl_rc probe_groups(struct kl_engine *e, const struct kl_deadline *until, struct kl_err *err) {
     struct kl__job none = {0};
     memset(none.id, '-', KL__JOB_ID_LEN);
-    const struct kl__task_request q = {.job = &none, .is_urgent = true, .until = until};
+    const struct kl__task_request q = {.job = &none, .budget = &(struct kl__delay_budget){0}, .until = until};
     struct run x = {.engine = e, .request = &q, .position = e->sharding->feed_position, .first_id = e->first_id};
     enum kl_rc rc = KL_OK;
     kl_pool_wait_begin();
@@ -457,9 +456,9 @@ static enum kl_rc delete_ended(struct kl_engine *e, struct kl_batch *b, void *ct
 }
 
 /* Implements kl__task_end. */
-static void end_task(struct kl_engine *e, struct kl__job *job) {
+static void end_task(struct kl_engine *e, struct kl__job *job, struct kl__delay_budget *budget) {
     struct kl__job ended = {0};
-    struct run x = {.engine = e, .request = &(struct kl__task_request){.job = &ended}};
+    struct run x = {.engine = e, .request = &(struct kl__task_request){.job = &ended, .budget = budget}};
     struct kl_err ignored = {0}; /* the next sweep removes the record */
     memcpy(ended.id, job->id, sizeof(ended.id));
     kl__job_end_transient(job);
@@ -467,6 +466,7 @@ static void end_task(struct kl_engine *e, struct kl__job *job) {
         return;
     }
     x.position = e->sharding->feed_position;
+    x.since_ms = kl_clock_mono_ms();
     for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
         if (is_awaited(&x, group) && kl__group_is_timely(e, group)) { /* the caller may still hold table locks */
             (void)call_group(&x, group, 0, &(struct kl_reader){0}, &ignored);

@@ -18,7 +18,8 @@ static const struct kl__task_kind validate_task = {.name = KL__VALIDATE_TASK}; /
 struct kl__validation {
     struct kl__run *run;
     struct kl__job *job;
-    int64_t first_id; /* identifies the leader's term */
+    int64_t first_id;               /* identifies the leader's term */
+    struct kl__delay_budget budget; /* a copy, because the validation can outlast the run's use of its locker */
     struct kl_buf proposals;
     uint32_t *indexes;
     size_t n_indexes, cap_indexes;
@@ -38,10 +39,10 @@ enum kl_rc kl__run_task(struct kl__run *r, const struct kl__task_kind *kind, str
     const struct kl__task_request q = {.kind = kind,
         .job = kl__job_begin_transient(r->engine, &job),
         .input = input,
-        .is_urgent = true,
+        .budget = &r->ctx.locker->group_delays,
         .until = &r->ctx.until};
     enum kl_rc rc = kl__task_run(r->engine, &q, err);
-    kl__task_end(r->engine, q.job);
+    kl__task_end(r->engine, q.job, q.budget);
     return rc;
 }
 
@@ -75,17 +76,17 @@ enum kl_rc kl__validation_add(struct kl__run *r, const struct kl_table *committe
 
     if (*v == NULL) {
         *v = kl_xmalloc(sizeof(**v));
-        **v = (struct kl__validation){.run = r, .first_id = r->engine->first_id};
+        **v = (struct kl__validation){.run = r, .first_id = r->engine->first_id, .budget = r->ctx.locker->group_delays};
         (*v)->job = kl__ddl_begin_job(r->engine, &validate_task, committed);
     }
     return kl__proposal_encode(committed, draft, &(*v)->proposals, err);
 }
 
-enum kl_rc kl__validation_run(const struct kl__validation *v, struct kl_err *err) {
+enum kl_rc kl__validation_run(struct kl__validation *v, struct kl_err *err) {
     const struct kl__task_request q = {.kind = &validate_task,
         .job = v->job,
         .input = kl_buf_view(&v->proposals),
-        .is_urgent = true,
+        .budget = &v->budget,
         .until = &v->run->ctx.until};
     unsigned n_lost = v->run->engine->sharding->n_lost;
     KL_TRY(kl__task_run(v->run->engine, &q, err));
@@ -164,7 +165,7 @@ enum kl_rc kl__validation_check(const struct kl__validation *v, struct kl_err *e
 static void end_in_pool(struct kl_task *t) {
     struct kl__validation *v = KL_CONTAINER_OF(t, struct kl__validation, end);
     kl_pool_wait_begin();
-    kl__task_end(v->run->engine, v->job);
+    kl__task_end(v->run->engine, v->job, &v->budget);
     kl_pool_wait_end();
     for (size_t i = 0; v->run->rc != KL_OK && !v->run->engine->follows && i < v->n_indexes; i++) {
         kl__cleanup_start(v->run->engine, v->indexes[i], NULL);

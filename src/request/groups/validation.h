@@ -22,7 +22,7 @@ enum kl_rc kl__check_no_lost_rows(struct kl_engine *e, const struct kl_table *t,
 enum kl_rc kl__validation_add(struct kl__run *r, const struct kl_table *committed, const struct kl_cat *draft,
     struct kl__validation **v, struct kl_err *err);
 /* Waits until the other groups have checked their rows, and returns the first violation. */
-enum kl_rc kl__validation_run(const struct kl__validation *v, struct kl_err *err);
+enum kl_rc kl__validation_run(struct kl__validation *v, struct kl_err *err);
 /* Validates the DDL of a transaction that is about to commit, and may set *ret. */
 enum kl_rc kl__validate_commit(
     struct kl__run *r, struct kl__workspace *ws, struct kl__validation **ret, struct kl_err *err);

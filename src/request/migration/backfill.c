@@ -586,7 +586,7 @@ static enum kl_rc record_outcome(struct kl__run *r, struct kl_err *err) {
     const struct kl__backfills *committing = r->committing_backfills;
     r->committing_backfills = NULL;
     if (committing != NULL && r->open == NULL) {
-        return r->rc == KL_OK ? kl__backfills_delete(r->engine, committing, &r->ctx.until, err) : KL_OK;
+        return r->rc == KL_OK ? kl__backfills_delete(r->engine, committing, &r->ctx.until, NULL, err) : KL_OK;
     }
 
     const struct kl__stmt *s = &r->stmts[r->current];
@@ -597,7 +597,7 @@ static enum kl_rc record_outcome(struct kl__run *r, struct kl_err *err) {
     AUTO_BACKFILLS list = {0};
     bool has_succeeded = list_ended(r, true, &list);
     if (has_succeeded && r->open == NULL) {
-        return kl__backfills_delete(r->engine, &list, &r->ctx.until, err);
+        return kl__backfills_delete(r->engine, &list, &r->ctx.until, NULL, err);
     }
 
     /* Until the commit, the records apply to all other transactions. */
@@ -721,10 +721,10 @@ enum kl_rc kl__backfill_check(struct kl__run *r, const struct kl_plan *p, struct
     AUTO_BACKFILLS list = {0};
     if (kl_plan_dismisses_backfill(p)) {
         add_column(&list, p->table, 0);
-        return kl__backfills_delete(r->engine, &list, &r->ctx.until, err);
+        return kl__backfills_delete(r->engine, &list, &r->ctx.until, &r->ctx.locker->group_delays, err);
     }
 
-    KL_TRY(kl__backfills_load(r->engine, &r->ctx.until, &list, err));
+    KL_TRY(kl__backfills_load(r->engine, &r->ctx.until, &r->ctx.locker->group_delays, &list, err));
     struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
     const struct kl_table *checked = NULL;
     enum kl_rc rc = KL_OK;
@@ -807,7 +807,7 @@ enum kl_rc kl__backfill_check_write(struct kl__run *r, const struct kl__stmt *s,
     }
 
     AUTO_BACKFILLS list = {0};
-    KL_TRY(kl__backfills_load(r->engine, &r->ctx.until, &list, err));
+    KL_TRY(kl__backfills_load(r->engine, &r->ctx.until, &r->ctx.locker->group_delays, &list, err));
     kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
     for (size_t i = 0; i < list.n; i++) {
         const struct kl__backfill *b = &list.items[i];

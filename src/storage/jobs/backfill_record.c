@@ -203,19 +203,20 @@ static enum kl_rc run_in_groups(
     const struct kl__job_request job = {.kind = q.kind->name, .subject = KL_S(""), .parameters = KL_S("{}")};
     q.job = kl__job_begin_transient(e, &job);
     enum kl_rc rc = kl__task_run(e, &q, err);
-    kl__task_end(e, q.job);
+    kl__task_end(e, q.job, q.budget);
     return rc;
 }
 
-enum kl_rc kl__backfills_load(
-    struct kl_engine *e, const struct kl_deadline *until, struct kl__backfills *list, struct kl_err *err) {
-    const struct kl__task_request q = {.is_urgent = true, .until = until, .ctx = list};
+enum kl_rc kl__backfills_load(struct kl_engine *e, const struct kl_deadline *until, struct kl__delay_budget *budget,
+    struct kl__backfills *list, struct kl_err *err) {
+    const struct kl__task_request q = {.budget = budget, .until = until, .ctx = list};
     return run_in_groups(e, &(struct kl__backfills){0}, q, err);
 }
 
-enum kl_rc kl__backfills_delete(
-    struct kl_engine *e, const struct kl__backfills *list, const struct kl_deadline *until, struct kl_err *err) {
-    return list->n > 0 ? run_in_groups(e, list, (struct kl__task_request){.until = until}, err) : KL_OK;
+enum kl_rc kl__backfills_delete(struct kl_engine *e, const struct kl__backfills *list, const struct kl_deadline *until,
+    struct kl__delay_budget *budget, struct kl_err *err) {
+    return list->n > 0 ? run_in_groups(e, list, (struct kl__task_request){.budget = budget, .until = until}, err)
+                       : KL_OK;
 }
 
 enum kl_rc kl__backfills_complete_job(struct kl_engine *e, int64_t number, struct kl_err *err) {
@@ -226,12 +227,12 @@ enum kl_rc kl__backfills_complete_job(struct kl_engine *e, int64_t number, struc
             kl__backfills_add(&own, stored.items[i]);
         }
     }
-    return kl__backfills_delete(e, &own, NULL, err);
+    return kl__backfills_delete(e, &own, NULL, NULL, err);
 }
 
 enum kl_rc kl__backfills_gather(struct kl_engine *e, const struct kl_deadline *until, struct kl_err *err) {
     __attribute__((cleanup(kl__backfills_deinit))) struct kl__backfills all = {0};
-    KL_TRY(kl__backfills_load(e, until, &all, err));
+    KL_TRY(kl__backfills_load(e, until, &(struct kl__delay_budget){0}, &all, err));
     for (size_t i = 0; i < all.n; i++) {
         all.items[i].job = 0; /* keeps an existing record unchanged */
     }

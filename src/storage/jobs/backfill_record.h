@@ -43,12 +43,13 @@ void kl__backfills_add(struct kl__backfills *list, struct kl__backfill entry);
 void kl__backfills_deinit(struct kl__backfills *list);
 /* Commits the entries. Writes nothing if they have no job and are already stored. */
 enum kl_rc kl__backfills_store(struct kl_engine *e, const struct kl__backfills *list, struct kl_err *err);
-/* Appends the records of all groups. With sharding, this and the following functions need the leader of group 0. */
-enum kl_rc kl__backfills_load(
-    struct kl_engine *e, const struct kl_deadline *until, struct kl__backfills *list, struct kl_err *err);
+/* Appends the records of all groups. With sharding, this and the following functions need the leader of group 0.
+ * `until` and `budget` are as in struct kl__task_request. */
+enum kl_rc kl__backfills_load(struct kl_engine *e, const struct kl_deadline *until, struct kl__delay_budget *budget,
+    struct kl__backfills *list, struct kl_err *err);
 /* Deletes the records of all groups that an entry releases. */
-enum kl_rc kl__backfills_delete(
-    struct kl_engine *e, const struct kl__backfills *list, const struct kl_deadline *until, struct kl_err *err);
+enum kl_rc kl__backfills_delete(struct kl_engine *e, const struct kl__backfills *list, const struct kl_deadline *until,
+    struct kl__delay_budget *budget, struct kl_err *err);
 /* Deletes the records of a job that has succeeded, and those of the statements that it has repeated. */
 enum kl_rc kl__backfills_complete_job(struct kl_engine *e, int64_t number, struct kl_err *err);
 /* Stores the records of all groups in group 0, before a group is removed. */

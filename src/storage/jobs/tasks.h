@@ -11,6 +11,7 @@
 
 #include "kv/key.h"
 #include "storage/jobs/jobs.h"
+#include "storage/writer/locks/delay_budget.h"
 #include "storage/writer/shard_map.h"
 
 #define KL__TASK_BYTES_MAX ((size_t)4 << 20) /* size limit of an input, and of one group's result */
@@ -49,8 +50,9 @@ struct kl__task_request {
     /* If a group is unavailable, or a move is awaited, frees the job's thread instead of waiting: the job is deferred
      * and the result is KL_E_END, which the job's `run` must return. */
     bool may_defer;
-    /* The caller may hold table locks, so the task fails as soon as a group is late (kl__group_check_timely). */
-    bool is_urgent;
+    /* Set if the caller may hold table locks. The task then fails as soon as a group is late (kl__group_check_timely),
+     * or has used up this budget. */
+    struct kl__delay_budget *budget;
     const struct kl_deadline *until; /* optional limit of the wait */
     /* Optional. Receives each group's result once, in any order, on the calling thread. */
     enum kl_rc (*collect)(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err);
@@ -61,7 +63,7 @@ typedef enum kl_rc kl__visit_task(void *ctx, struct kl_slice input, struct kl_er
 struct kl__task_ops {
     enum kl_rc (*run)(struct kl_engine *e, const struct kl__task_request *q, struct kl_err *err);
     enum kl_rc (*run_job)(struct kl_engine *e, struct kl__job *job, struct kl_err *err);
-    void (*end)(struct kl_engine *e, struct kl__job *job);
+    void (*end)(struct kl_engine *e, struct kl__job *job, struct kl__delay_budget *budget);
     enum kl_rc (*await)(struct kl_engine *e, const struct kl_deadline *until, struct kl_err *err);
     /* Visits the inputs of the stored tasks of a kind, on any node. */
     enum kl_rc (*each)(struct kl_engine *e, const char *kind, kl__visit_task *visit, void *ctx, struct kl_err *err);
@@ -90,11 +92,14 @@ static inline enum kl_rc kl__task_run_job(struct kl_engine *e, struct kl__job *j
 }
 
 /* Lists a running job for a statement's tasks, which fail if a group is unavailable for 30 seconds, or sooner if they
- * are urgent. The job is not stored, and its kind need not be registered. Returns NULL only if the request has a key
+ * have a budget. The job is not stored, and its kind need not be registered. Returns NULL only if the request has a key
  * that is in use. */
 struct kl__job *kl__job_begin_transient(struct kl_engine *e, const struct kl__job_request *r);
-/* Frees such a job, removes its task, and waits until the available groups have applied the removal. Blocks. */
-static inline void kl__task_end(struct kl_engine *e, struct kl__job *job) { e->sharding->tasks->end(e, job); }
+/* Frees such a job, removes its task, and waits until the available groups have applied the removal. Blocks.
+ * `budget` is optional, and limits the wait as in struct kl__task_request. */
+static inline void kl__task_end(struct kl_engine *e, struct kl__job *job, struct kl__delay_budget *budget) {
+    e->sharding->tasks->end(e, job, budget);
+}
 
 /* Returns the key, in KL_CF_META, of a record in which work that is not idempotent can commit its position together
  * with the rows of any shard. Each group has its own record, and deletes it after the job has ended. */

@@ -10,6 +10,7 @@
 #define RETRY_MS 20
 #define UNRESPONSIVE_MS 60000
 #define ROUND_TRIP_MS 1000
+#define LAG_ERROR_MS 2000 /* the interval and the transit time of status reports can explain this much feed lag */
 #define BACKLOG_MAX 64
 
 struct kl__group_route {
@@ -119,6 +120,17 @@ int64_t kl__group_feed_lag_ms(struct kl_engine *e, uint16_t group) {
 void kl__group_set_stalled(struct kl_engine *e, uint16_t group) {
     lock_route(e, group)->stalled_until_ms = kl_clock_mono_ms() + KL__GROUP_LATE_MS;
     pthread_mutex_unlock(&e->sharding->lock);
+}
+
+void kl__group_charge_wait(
+    struct kl_engine *e, uint16_t group, struct kl__delay_budget *budget, int64_t since_ms, int64_t sent_ms) {
+    /* A group whose disk is slow still responds, but falls behind. */
+    const int64_t lag_ms = kl__group_feed_lag_ms(e, group);
+    const int64_t behind_ms = KL_MAX(since_ms, kl_clock_mono_ms() - lag_ms);
+    const bool is_used_up = kl__delay_charge(budget, lag_ms > LAG_ERROR_MS ? KL_MIN(sent_ms, behind_ms) : sent_ms);
+    if (is_used_up && kl__group_is_timely(e, group)) { /* any other cause ends as soon as the group is back */
+        kl__group_set_stalled(e, group);
+    }
 }
 
 enum kl_rc kl__group_check_timely(struct kl_engine *e, uint16_t group, struct kl_err *err) {

@@ -3,12 +3,12 @@
 #ifndef KL_STORAGE_RPC_GROUP_REQUESTS_H
 #define KL_STORAGE_RPC_GROUP_REQUESTS_H
 
+#include "storage/writer/locks/delay_budget.h"
 #include "storage/writer/shard_map.h"
 
 struct kl_raft_peer;
 
 #define KL__GROUP_SILENT_MS 5000 /* a group whose status is older than this is offline */
-#define KL__GROUP_LATE_MS 5000   /* DDL waits at most this long for a group that is behind, or does not respond */
 
 struct kl__group_node {
     uint16_t id;
@@ -38,6 +38,11 @@ int64_t kl__group_feed_lag_ms(struct kl_engine *e, uint16_t group);
 /* Records that a group has not responded to a statement for KL__GROUP_LATE_MS. It counts as late for as long again, so
  * that the later steps of a migration do not each repeat the wait. */
 void kl__group_set_stalled(struct kl_engine *e, uint16_t group);
+/* Charges the part of a wait that the group has caused, and marks the group as stalled if that uses up the budget. Call
+ * it after each request. The wait began at since_ms, and this request was sent at sent_ms. For consecutive requests
+ * that have failed, sent_ms is that of the first one. */
+void kl__group_charge_wait(
+    struct kl_engine *e, uint16_t group, struct kl__delay_budget *budget, int64_t since_ms, int64_t sent_ms);
 /* Returns KL_E_CLUSTER_UNAVAILABLE, with a message that names the group, if it is silent or suspended, has been behind
  * for KL__GROUP_LATE_MS, or is stalled. Work that blocks the users of other groups must not wait for such a group. */
 enum kl_rc kl__group_check_timely(struct kl_engine *e, uint16_t group, struct kl_err *err);

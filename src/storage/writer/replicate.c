@@ -86,6 +86,9 @@ enum kl_rc kl__replicate_begin(
         return rc;
     }
     *ret = e->cluster != NULL ? kl_raft_propose(e->cluster, &entry) : NULL;
+    if (*ret != NULL && e->replication.n_proposals++ == 0) {
+        e->replication.quorum_awaited_ms = kl_clock_mono_ms();
+    }
     return KL_OK;
 }
 
@@ -94,6 +97,7 @@ enum kl_rc kl__replicate_end(struct kl_engine *e, const struct kl_commit *commit
     KL__ACTIVITY("waiting for a quorum");
     struct kl_position at;
     enum kl_rc rc = kl_raft_outcome(proposal, &at, err);
+    e->replication.quorum_awaited_ms = --e->replication.n_proposals > 0 ? kl_clock_mono_ms() : 0;
     if (rc == KL_OK && e->replication.broken) {
         rc = kl_fail(err, KL_E_COMMIT_UNKNOWN, "the cluster committed the write, but this node could not store it");
     }

@@ -62,6 +62,9 @@ struct kl__engine_replication {
     _Atomic bool out_of_cluster;
     /* number of referenced files that file repair has found missing on this node, or -1 before its first check */
     _Atomic int64_t files_missing;
+    /* Monotonic time since which proposals have been pending and none has completed, or 0. Any thread may read it. */
+    _Atomic int64_t quorum_awaited_ms;
+    unsigned n_proposals;       /* the pending ones; owned by the writer thread */
     _Atomic unsigned transfers; /* leadership transfers that this node has begun and not finished */
     /* replicates STREAM rows and leases to followers (relay.h); this and the next two fields are NULL outside a
      * cluster */

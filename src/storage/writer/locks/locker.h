@@ -4,6 +4,7 @@
 #define KL_STORAGE_WRITER_LOCKS_LOCKER_H
 
 #include "base/base.h"
+#include "storage/writer/locks/delay_budget.h"
 
 #define KL__LOCK_STRIPES 4096 /* number of groups into which partitions are hashed */
 
@@ -41,6 +42,7 @@ struct kl__locker {
     bool takes_turns;
     /* True if another account has had to wait for this locker, directly or through others. Any thread may read it. */
     _Atomic bool delays_others;
+    struct kl__delay_budget group_delays; /* for the waits for other groups; kl__locks_release resets it */
     /* The remaining fields are private to locks.c. */
     struct kl__lock_request *newest;
     uint64_t attempt, first_attempt; /* the latest attempt to run the current statement, and the first one */

@@ -998,6 +998,7 @@ void kl__locks_release(struct kl__locker *me) {
     KL_ASSERT(me->newest == NULL && me->awaited == NULL && me->n_lost == 0);
     me->contended_since_ns = 0;
     me->delays_others = false;
+    me->group_delays = (struct kl__delay_budget){0};
     me->batch = NULL;
 
     /* The interests are withdrawn last, because writer threads must check the queues as long as a lock is held. */
