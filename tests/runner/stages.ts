@@ -34,6 +34,7 @@ const SCENARIO_SECONDS: Record<string, number> = {
   neighbors: 300,
   partial_failures: 750,
   releases: 520,
+  slow_groups: 300,
   soak: 410,
   sqlsmith: 420,
 };

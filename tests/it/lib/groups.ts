@@ -29,7 +29,9 @@ export async function launchGroup(
   const members = [];
   for (let i = 0; i < size; i++) {
     const [id, port, rpc] = [nodeId(group, i), await freePort(), await freePort()];
-    const env = cluster.links ? { ...options.env, ...(await cluster.links.attach(id, [port, rpc])) } : options.env;
+    const linked = await cluster.links?.attach(id, [port, rpc]);
+    const libraries = `${linked?.LD_PRELOAD} ${options.env?.LD_PRELOAD ?? ''}`;
+    const env = linked ? { ...options.env, ...linked, LD_PRELOAD: libraries } : options.env;
     members.push({ id, port, rpc, env });
   }
   const peers = members.map(({ id, port, rpc }) => `${id}@127.0.0.1:${rpc}@http://127.0.0.1:${port}`);
