@@ -98,7 +98,10 @@ const subscribingTo = ({ endpoint, keys }: Device) => `{
   };
 }`;
 
-/** Returns a function that delivers a push to the page's service worker. */
+/**
+ * Returns a function that delivers a push to the page's service worker, and waits until it has been handled. Chromium
+ * can drop a notification that it is about to show if a page lists the notifications meanwhile.
+ */
 async function connectToWorker(page: Page) {
   const cdp = await page.context().newCDPSession(page);
   const updated = new Promise<string>((done) =>
@@ -106,7 +109,11 @@ async function connectToWorker(page: Page) {
   );
   await cdp.send('ServiceWorker.enable');
   const target = { origin: new URL(page.url()).origin, registrationId: await updated };
-  return (push: object) => cdp.send('ServiceWorker.deliverPushMessage', { ...target, data: JSON.stringify(push) });
+  return async (push: object) => {
+    await page.evaluate('void (window.handled = new Promise((done) => (navigator.serviceWorker.onmessage = done)))');
+    await cdp.send('ServiceWorker.deliverPushMessage', { ...target, data: JSON.stringify(push) });
+    await page.evaluate('handled.then(() => {})');
+  };
 }
 
 const showsNotifications = (page: Page, ...texts: string[]) =>
