@@ -218,8 +218,10 @@ for (const fault of ['fail', 'hang', 'commit late'] as const) {
     page.fault = fault;
     writes.push(page.write('two'), page.write('three'));
     await eventually(() => assert.deepEqual([page.queue.pending, page.queue.persistent], [3, false]));
+    assert.match(JSON.stringify(page.queue.waiting.map(({ request }) => request)), /one.*two.*three/);
     net.fault = '';
     await Promise.all(writes);
+    await eventually(() => assert.deepEqual(page.queue.waiting, []));
     assert.deepEqual(await bodies(), ['one', 'two', 'three']);
 
     Object.assign(net, { serverMs: 24 * HOUR, sent: [] });
