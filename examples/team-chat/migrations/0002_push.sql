@@ -12,7 +12,7 @@ $$;
 -- `session_id` is the login that registered the device, and `message` is the last one to notify it of.
 CREATE TABLE team.devices (
   user_id TEXT DEFAULT CURRENT_USER() REFERENCES team.people ON DELETE CASCADE,
-  endpoint TEXT CHECK (octet_length(endpoint) <= 1000),
+  endpoint TEXT CHECK (octet_length(endpoint) <= 850), -- A key can have 1,024 bytes.
   p256dh TEXT NOT NULL CHECK (p256dh ~ '^[A-Za-z0-9_-]{87}$'),
   auth TEXT NOT NULL CHECK (auth ~ '^[A-Za-z0-9_-]{22}$'),
   session_id TEXT NOT NULL CHECK (length(session_id) <= 100),
