@@ -12,7 +12,6 @@ const installable = VitePWA({
   srcDir: 'src',
   filename: 'sw.ts',
   injectRegister: 'script-defer',
-  devOptions: { enabled: true, type: 'module' },
   manifest: {
     name: 'Team Chat',
     short_name: 'Team Chat',
@@ -25,8 +24,17 @@ const installable = VitePWA({
   },
 });
 
+// In development, main.tsx registers the source file itself, because the policy blocks VitePWA's inline script.
+const workerInDevelopment = {
+  name: 'worker-in-development',
+  config: () => ({
+    server: { headers: { 'Service-Worker-Allowed': '/' } },
+    optimizeDeps: { entries: ['index.html', 'src/sw.ts'] },
+  }),
+};
+
 export default defineConfig({
-  plugins: [react(), contentSecurityPolicy(database.target), installable],
+  plugins: [react(), contentSecurityPolicy(database.target), installable, workerInDevelopment],
   build: { assetsInlineLimit: 0 }, // The policy would block a small font that the build has turned into a data: URL.
   clearScreen: false,
   envPrefix: ['VITE_', 'KALAMDB_URL'], // The prefix KALAMDB_ would expose the backend's password to the page.

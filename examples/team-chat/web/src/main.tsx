@@ -5,6 +5,10 @@ import { createRoot } from 'react-dom/client';
 import { App } from './App';
 import { client } from './client';
 
+if (import.meta.env.DEV) {
+  navigator.serviceWorker?.register('/src/sw.ts', { scope: '/', type: 'module' }); // See vite.config.ts.
+}
+
 createRoot(document.getElementById('root')!).render(
   <StrictMode>
     <KalamProvider client={client}>
