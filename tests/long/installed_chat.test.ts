@@ -78,6 +78,10 @@ async function screenshot(page: Page, name: string): Promise<void> {
   }
 }
 
+/** Waits for a condition in the page. `waitForFunction` would violate the page's content security policy. */
+const until = (page: Page, condition: string) =>
+  eventually(async () => assert.ok(await page.evaluate(`Boolean(${condition})`), condition), WAIT_MS);
+
 const listCached = (page: Page) =>
   page.evaluate<string[]>(`(async () => {
     const all = await Promise.all((await caches.keys()).map(async (name) => (await caches.open(name)).keys()));
@@ -130,8 +134,13 @@ test('the chat is installable, opens offline, and keeps its queue through a rele
   for (const body of ['Good morning', 'The train leaves at nine', 'Bring a **ticket**, @Ben']) await say(1, body);
   let ben = await launch();
   await screenshot(ben.page, 'login');
+  for (const label of ['Create an account', 'Forgot your password?']) {
+    await ben.button(label).click();
+    await screenshot(ben.page, label.split(' ')[0]);
+    await ben.button('Back to login').click();
+  }
   await ben.login('ben');
-  await ben.page.waitForFunction('navigator.serviceWorker.controller');
+  await until(ben.page, 'navigator.serviceWorker.controller');
   const cdp = await ben.context.newCDPSession(ben.page);
   assert.deepEqual(await cdp.send('Page.getInstallabilityErrors'), { installabilityErrors: [] });
 
@@ -224,6 +233,13 @@ test('the chat is installable, opens offline, and keeps its queue through a rele
   await screenshot(ben.page, 'offline-settings');
   disconnect.caddy.kill('SIGCONT');
 
+  // A photo that was shown without a network loads when that returns.
+  await disconnect();
+  await ben.open('Lisbon');
+  await ben.page.waitForEvent('requestfailed', (request) => /FILE_URL/.test(request.postData() ?? ''));
+  await connect();
+  await ben.page.locator('.attachment img[src]').waitFor();
+
   // A release removes a statement of the open page.
   const name = /auto_search_\w+/.exec(chat.read('migrations/allowed.sql'))![0];
   await root.ok(`DROP ALLOWED STATEMENT "default".${name}`);
@@ -249,7 +265,7 @@ test('a notification shows its text only to the user who is logged in', options,
 
   // The keys exist only after the backend has started.
   await ben.login('ben');
-  await page.waitForFunction('navigator.serviceWorker.controller');
+  await until(page, 'navigator.serviceWorker.controller');
   assert.equal(await offer.count(), 0);
   await chat.startBackend(service.env);
   await eventually(async () => assert.equal(await root.value('SELECT count(*) FROM team.push_keys'), '1'), WAIT_MS);
@@ -290,6 +306,7 @@ test('a notification shows its text only to the user who is logged in', options,
   await ben.open('Ada');
   await showsNotifications(page);
   await push(2, 'At noon?');
+  await screenshot(page, 'direct');
   await push(1, 'Hurry, @Ben');
   await showsNotifications(page, 'Ada in Lisbon: Hurry, @Ben');
 
@@ -299,6 +316,7 @@ test('a notification shows its text only to the user who is logged in', options,
   await form.getByLabel('Password', { exact: true }).fill(password);
   await ben.enter('New password', 'Another-Password-8!');
   await form.getByRole('status').waitFor();
+  await screenshot(page, 'settings');
   await eventually(async () => {
     const active = await root.rows("SELECT session_id FROM system.sessions WHERE user_id = 'ben'");
     assert.deepEqual(await sessions(), active.flat());
@@ -310,7 +328,7 @@ test('a notification shows its text only to the user who is logged in', options,
   await ben.button('Back').click();
   await ben.button('Log out').click();
   await showsNotifications(page);
-  await page.waitForFunction('!localStorage.subscribed');
+  await until(page, '!localStorage.subscribed');
   await deliver(secret);
   await showsNotifications(page, 'New message: ');
 
@@ -326,13 +344,20 @@ test('a notification shows its text only to the user who is logged in', options,
 test('in development, the service worker shows pushes and caches no file', options, async (t) => {
   const { server, chat, port, launch, untilServed } = await start(t);
   const env = { ...process.env, KALAMDB_URL: server.url };
-  const args = [join(chat.dir, 'node_modules/vite/bin/vite.js'), '--host', '127.0.0.1', '--port', String(port)];
+  const args = [
+    join(chat.dir, 'node_modules/vite/bin/vite.js'),
+    '--host',
+    '127.0.0.1',
+    '--strictPort',
+    '--port',
+    String(port),
+  ];
   const vite = spawn(process.execPath, args, { cwd: join(chat.dir, 'web'), env, stdio: ['ignore', 2, 2] });
   t.after(() => vite.kill('SIGKILL'));
   await untilServed();
   const ben = await launch();
   await ben.login('ben');
-  await ben.page.waitForFunction('navigator.serviceWorker.controller');
+  await until(ben.page, 'navigator.serviceWorker.controller');
   await ben.page.reload();
   await eventually(async () => assert.deepEqual(await listCached(ben.page), ['/user']), WAIT_MS);
   await (await connectToWorker(ben.page))({ user: 'ben', room: '2', message: '1', title: 'Ada', body: 'Lunch?' });

@@ -1,9 +1,9 @@
 // One message, with its quotation, attachment and reactions.
-import type { Watched } from '@kalamdb/client';
+import type { KalamError, Watched } from '@kalamdb/client';
 import { type LiveQueryResult, WhenVisible } from '@kalamdb/react';
 import { memo, useState } from 'react';
 import { Editor } from './Composer';
-import { client, ignore, url } from './client';
+import { client, url } from './client';
 import { Avatar, Icon, IconButton, Logo } from './icons';
 import type { TeamPeople } from './kalam';
 import { Markdown } from './Markdown';
@@ -50,7 +50,11 @@ export const Message = memo((props: Props) => {
   const { id, room, sender, sent_at, $pending } = message;
   const name = sender === me.id ? me.name : author;
   const startsDay = !previous || day(previous.sent_at) !== day(sent_at);
-  const [wasFirst] = useState(!previous); // Its name remains when older messages load, so that the list does not move.
+  // The first message keeps its name when older ones load, so that the list does not move.
+  const [wasFirst, setWasFirst] = useState(!previous);
+  if (!previous && !wasFirst) {
+    setWasFirst(true);
+  }
   const continues = !wasFirst && !startsDay && previous.sender === sender && +sent_at - +previous.sent_at < GROUP_MS;
   const reactions = EMOJIS.map((emoji) => {
     const all = (message.reactions as [emoji: string, sender: string][] | null)?.filter(([one]) => one === emoji) ?? [];
@@ -119,17 +123,18 @@ export const Message = memo((props: Props) => {
 /** Requests a link when the attachment is shown, pointed at or focused, unless its link is less than 12 hours old. */
 function Attachment({ id, attachment, $pending }: Props['message']) {
   const [{ href, at }, setLink] = useState<{ href?: string; at: number }>({ at: 0 });
+  const [attempt, setAttempt] = useState(0); // Without a network, the request is repeated while the link is visible.
   function request() {
     if (!$pending && Date.now() - at > 12 * 3600_000) {
       client
         .sql(LINK, [id])
         .then(([{ link }]) => setLink({ href: url + link, at: Date.now() }))
-        .catch(ignore);
+        .catch((error: KalamError) => error.code === 'NETWORK' && setTimeout(setAttempt, 5000, attempt + 1));
     }
   }
   const isPhoto = !$pending && /^image\/(png|jpeg|gif|webp)/.test(attachment!.mime);
   return (
-    <WhenVisible key={String($pending)} run={request}>
+    <WhenVisible key={`${$pending} ${attempt}`} run={request}>
       <a
         className="attachment"
         href={href}
