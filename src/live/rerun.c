@@ -520,7 +520,7 @@ static void rebind_query(struct kl_live__rerun *r) {
     r->rebinding.rc = kl_live__query_bind_again(planner, r->query, &session, &r->rebinding.query, &r->run.err);
     r->rebinding.awaits_reopening = kl__awaits_reopening(planner.engine, cat, r->rebinding.rc);
 
-    /* The members of a result without viewers are never tested, so no other user's viewer may find it by this query. */
+    /* A result without viewers does not test its members, so its new query must not equal a viewer's query. */
     if (r->rebinding.rc == KL_OK && !r->query->has_viewers) {
         r->rebinding.query->has_viewers = false;
     }
@@ -779,11 +779,14 @@ void kl_live__reruns_free(struct kl_live__result_loop *host) {
 
 /* Returns the open result whose query is equal to `q`, as it was first bound or as it runs now, or returns NULL. */
 static struct kl_live__rerun *find_equal(struct kl_live__result_loop *host, const struct kl_live__query *q) {
-    struct kl_live__map_link *at = kl_live__map_first(&host->reruns, kl_live__query_hash(q));
-    for (; at != NULL; at = at->next) {
+    const uint32_t hash = kl_live__query_hash(q);
+    for (struct kl_live__map_link *at = kl_live__map_first(&host->reruns, hash); at != NULL; at = at->next) {
         struct kl_live__rerun *r = KL_CONTAINER_OF(at, struct kl_live__rerun, link);
         bool is_open = !r->is_closed && !r->run.admits_only;
-        if (is_open && (kl_live__query_equal(query_of(r), q) || kl_live__query_equal(r->query, q))) {
+        if (!is_open || at->hash != hash) {
+            continue;
+        }
+        if (kl_live__query_equal(query_of(r), q) || kl_live__query_equal(r->query, q)) {
             return r;
         }
     }
