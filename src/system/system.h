@@ -47,7 +47,7 @@ struct kl_request_end {
     struct kl_slice traceparent;             /* the W3C Trace Context header, not yet validated; may be empty */
     struct kl_slice code, error;             /* error code and message; empty on success */
     int status;                              /* HTTP status code */
-    bool is_routine;                         /* its error is an ordinary outcome, which is not logged as a failure */
+    bool is_expected;                        /* its error is an ordinary outcome, which is not logged as a failure */
     int64_t took_ns;
     /* took_ns as shown to the client; rounded up if a policy applied, so that timing does not reveal hidden rows */
     int64_t reported_ns;

@@ -150,7 +150,7 @@ static bool admit_fast_request(struct kl__request_log *l, int64_t now_ns) {
 void kl_engine_request_ended(struct kl_engine *e, const struct kl_request_end *r) {
     struct kl__request_log *l = e->system->requests;
     int64_t slow_ms = e->options.slow_statement_ms > 0 ? e->options.slow_statement_ms : SLOW_MS;
-    bool failed = r->status >= 400 && !r->is_routine, notable = failed || r->took_ns >= slow_ms * 1000000;
+    bool failed = r->status >= 400 && !r->is_expected, notable = failed || r->took_ns >= slow_ms * 1000000;
     bool logged =
         e->options.log_requests == KL_LOG_REQUESTS_ALL || (failed && e->options.log_requests != KL_LOG_REQUESTS_NONE);
     bool recorded = notable || admit_fast_request(l, r->ended_ns);

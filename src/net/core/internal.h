@@ -462,7 +462,7 @@ struct kl_net__request {
     bool busy;                /* an asynchronous operation holds the request, and its callback is pending */
     bool stopped;             /* the request was canceled by the server's shutdown rather than by the client */
     bool waited;              /* the request waits for new data, so it is left out of the latency histogram */
-    bool is_routine;          /* its error is an ordinary outcome, which is not logged as a failure */
+    bool is_expected;         /* its error is an ordinary outcome, which is not logged as a failure */
     struct kl_fair_task turn; /* the task of that operation, in a pool or on the event loop */
     struct kl_delayed later;  /* timer for a delayed rejection */
     void (*work)(struct kl_net__request *r);   /* see kl_net__in_pool */

@@ -285,7 +285,7 @@ void kl_net__log_request(struct kl_net__request *r, int status, const char *code
                                           .code = kl_slice_str(code),
                                           .error = kl_slice_str(message),
                                           .status = status,
-                                          .is_routine = r->is_routine,
+                                          .is_expected = r->is_expected,
                                           .took_ns = end_ns - r->start_ns,
                                           .reported_ns = reported_ns(r, end_ns),
                                           .ended_ns = end_ns});

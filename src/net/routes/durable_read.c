@@ -248,7 +248,7 @@ static void begin_events(struct kl_net__stream_reader *d) {
 /* Ends the event stream. The client reconnects from its offset, and receives any error in the new response. */
 static void end_events(struct kl_net__request *r) { kl_net__send(r, KL_SLICE_NONE, true); }
 
-/* Ends the read with an error, or with the event that stands for it in an event stream. */
+/* Ends the read with an error, or with the equivalent event in an event stream. */
 static void fail_reader(struct kl_net__stream_reader *d, enum kl_rc rc) {
     bool is_resumed = d->mode == EVENTS && (d->has_begun || kl_net__header(d->request, "last-event-id").len > 0);
     if (is_resumed && rc == KL_E_STREAM_REJECTED && d->read.refusal == KL_DURABLE_RESTARTED) {
@@ -260,10 +260,10 @@ static void fail_reader(struct kl_net__stream_reader *d, enum kl_rc rc) {
     } else if (d->has_begun) {
         end_events(d->request);
     } else {
-        /* A writer may delete its stream instead of closing it, which ends each live read that has found the stream. */
-        bool has_found = d->read.id != 0 || !kl_durable_offset_eq(d->read.from, (struct kl_durable_offset){0});
+        /* A writer may delete its stream instead of closing it, which ends each live read that follows it. */
+        bool is_continuing = d->read.id != 0 || !kl_durable_offset_eq(d->read.from, (struct kl_durable_offset){0});
         bool is_missing = rc == KL_E_STREAM_REJECTED && d->read.refusal == KL_DURABLE_MISSING;
-        d->request->is_routine = d->mode != IMMEDIATE && has_found && is_missing;
+        d->request->is_expected = d->mode != IMMEDIATE && is_continuing && is_missing;
         kl_net__stream_fail(d->request, rc, d->read.refusal, &d->request->exec.err);
     }
 }
