@@ -158,6 +158,7 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
 
   /** Removes a session without a logout. Its data remains on the device, so this records the account that owns it. */
   function end(owner: User): void {
+    attempt(() => storage!.removeItem(replacingKey)); // A tab that was closed may have left it.
     attempt(() => (device ?? keys) && storage!.setItem(ownerKey(owner.id), accountOf(owner)));
     persist(null);
   }
@@ -180,7 +181,7 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
 
   const isReplacing = () => replacing > 0 || attempt(() => storage!.getItem(replacingKey));
 
-  /** Runs a request that ends the current session and enters a new one. Meanwhile, no tab takes that for a logout. */
+  /** Runs a request that ends the current session and enters a new one. Meanwhile, a rejection is not a logout. */
   async function replace<T>(work: () => Promise<T>): Promise<T> {
     replacing++;
     attempt(() => session && storage!.setItem(replacingKey, '1'));
@@ -188,7 +189,7 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
       return await work();
     } finally {
       replacing--;
-      attempt(() => storage!.removeItem(replacingKey));
+      attempt(() => replacing === 0 && storage!.removeItem(replacingKey));
     }
   }
 
@@ -205,7 +206,7 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
         throw error;
       }
     });
-    // The rejection can overtake the new session for which the server has ended this one. The wait has a limit, because
+    // The rejection can arrive before the response with the session that replaces this one. The wait has a limit, because
     // the replacing tab may have been closed, or its own request may be the rejected one.
     for (let i = 0; !next && i < REPLACING_POLLS && isReplacing() && !isObsolete(); i++) {
       await pause(REPLACING_POLL_MS);
