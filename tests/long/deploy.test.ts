@@ -207,7 +207,16 @@ async function operateAssistant(t: TestContext, template: string) {
   const ada = await value(`SELECT user_id FROM system.users WHERE email = '${account.email}'`);
   await value(`EXECUTE AS USER '${ada}' (INSERT INTO app.prompts (id, conversation, parts)
     SELECT i::text, gen_random_uuid(), parts FROM app.prompts, generate_series(1, 3) i WHERE parts -> 0 ->> 'text' = 'one')`);
-  await run(`sed -i "s/p.parts -> 0 ->> 'text'/(&) || '@' || p.language/" backend/protocol.*`);
+  const suffix = "SELECT '@' || max(language) AS suffix FROM app.prompts";
+  if (template === 'assistant-python') {
+    steps.edit('backend/prompt.py', '    newest = ', `    text += await context.db.value("${suffix}")\n$&`);
+  } else {
+    steps.edit(
+      'backend/prompt.ts',
+      '  const newest = ',
+      `  text += (await sql<{ suffix: string }>\`${suffix}\`)[0].suffix;\n$&`,
+    );
+  }
   await follow('Deploy a second release');
   const answered = [await reply(), await reply(), await reply(), await reply()].map((texts) => texts.at(-1));
   assert.deepEqual(answered.sort(), ['one@en', 'one@en', 'one@en', 'two@en']);
@@ -221,7 +230,7 @@ async function operateAssistant(t: TestContext, template: string) {
   await onServer('systemctl stop assistant');
   await ask('three');
   await steps.recover();
-  assert.deepEqual(await reply(), ['one@en', 'Re one', 'two@en', 'Re two@en', 'three@en']);
+  assert.deepEqual(await reply(), ['one', 'Re one', 'two', 'Re two@en', 'three@en']);
 
   const conversation = page.url();
   await steps.logInAgain();
