@@ -90,14 +90,17 @@ function generateHistory(random: Random): History {
         true,
       );
     }
+    // A decision is stored in the reply's row, until the next step applies it.
+    const approved = status === 'stopped' ? random.pick([null, null, true, false]) : null;
+    const decided: [Partial<Call>, RegExp] = [OPEN.at(-1)![0], approved ? /may have run/ : /denied/];
     const ending = status === 'done' ? 'text' : random.pick(['text', 'calls', 'nothing']);
     if (status !== 'running' && ending !== 'nothing') {
-      const calls = ending === 'calls' ? [random.pick(FINISHED), random.pick(OPEN)] : [];
+      const calls = ending === 'calls' ? [random.pick(FINISHED), approved === null ? random.pick(OPEN) : decided] : [];
       addResponse(calls, status === 'done' || ending === 'calls');
     }
 
     const text = random.chance(0.05) ? random.pick(BLANKS.slice(1)) : word();
-    history.exchanges.push({ id, text, parts: JSON.stringify(parts), status, step: 1, approved: null });
+    history.exchanges.push({ id, text, parts: JSON.stringify(parts), status, step: 1, approved });
     history.expected.push(expected);
   }
   return history;

@@ -8,6 +8,7 @@ import { type ChatQueries, createChat } from '@kalamdb/ai';
 import { type AssistantOptions, runAssistant, tool } from '@kalamdb/ai/worker';
 import { Auth, createClient } from '@kalamdb/client';
 import { createConsumerClient } from '@kalamdb/consumer';
+import { createGateway } from 'ai';
 import { z } from 'zod';
 import * as queries from '../../examples/assistant-python/web/src/queries.js';
 import { createProject } from '../../tests/it/lib/project.js';
@@ -61,7 +62,7 @@ test('the namespace, the account and the size of the history are options', async
   const rename = (sql: string) => sql.replace(/\bapp\b/g, 'helper');
   await server.root().all(rename(SCHEMA));
   await server.createUser('robot', 'service');
-  await assert.rejects(runWorker({ account: 'robot' }), /namespace "app" does not fit the assistant/);
+  await assert.rejects(runWorker({ account: 'robot' }), /namespace "app" lacks an object of the assistant/);
   await assert.rejects(runWorker({ namespace: 'a; b' }), TypeError);
 
   const names = { namespace: 'helper', account: 'robot' };
@@ -88,6 +89,22 @@ test('the namespace, the account and the size of the history are options', async
   await chat.stop();
 });
 
+test("a gateway's errors are retried and refunded like those of any provider", async (t) => {
+  const { server, model, runWorker, connect } = await start(t, 'any');
+  await server.root().all(SCHEMA);
+  await server.createUser('backend', 'service');
+  const toModel: typeof fetch = (_, init) => fetch(`${model.url}/chat/completions`, init);
+  runWorker({ model: createGateway({ apiKey: 'none', fetch: toModel })('openai/small') });
+  const client = await connect('ann');
+  const chat = createChat(client, queries, { id: crypto.randomUUID() });
+  t.after(chat.connect());
+  await chat.sendMessage({ text: 'Hello' });
+  (await model.next()).fail(429, 'Slow down');
+  (await model.next()).fail(404, 'No such model');
+  await until(() => assert.match(chat.error!.message, /does not have the configured model/));
+  assert.deepEqual(await client.sql`SELECT tokens::int FROM app.usage`, [{ tokens: 0 }]);
+});
+
 test('an assistant of version 0.1 keeps its history and its open page after the upgrade', async (t) => {
   const { server, model, runWorker, connect, env } = await start(t, 'listed');
   const old = (name: string) => read(`sdk/test/generations/assistant/${name}`);
@@ -97,7 +114,7 @@ test('an assistant of version 0.1 keeps its history and its open page after the 
   p.write('migrations/0001_start.sql', old('0001_start.sql'));
   p.write('migrations/allowed.sql', old('allowed.sql'));
   await p.run('kalam migrate');
-  await assert.rejects(runWorker(), /does not fit the assistant: .*parent/);
+  await assert.rejects(runWorker(), /lacks an object of the assistant: .*parent/);
 
   // These are the requests of the old page. Its users' ids are equal, and their conversations are interleaved.
   const EXCHANGES = /\$\$(SELECT p\.id.*?)\$\$/s.exec(old('allowed.sql'))![1];
@@ -153,9 +170,9 @@ test('an assistant of version 0.1 keeps its history and its open page after the 
 });
 
 test('the reference has the definitions of the template', () => {
-  for (const [definition] of blocks(REFERENCE, 'sql').matchAll(
-    /(?<=(?:CREATE|REPLACE) FUNCTION )app\..*?END \$\$;/gs,
-  )) {
+  const definitions = blocks(REFERENCE, 'sql').match(/(?<=(?:CREATE|REPLACE) FUNCTION )app\..*?END \$\$;/gs)!;
+  assert.equal(definitions.length, 2);
+  for (const definition of definitions) {
     assert.ok(SCHEMA.includes(definition), definition);
   }
   assert.ok(read('examples/assistant-python/web/src/queries.ts').includes(blocks(REFERENCE, 'js').trim()));

@@ -309,7 +309,7 @@ function suite(language: 'typescript' | 'python') {
   test('a worker does not start without a function that the page needs', { tier: 'slow' }, async (t) => {
     await app.server.root().ok('ALTER FUNCTION app.expire RENAME TO renamed');
     t.after(() => app.server.root().ok('ALTER FUNCTION app.renamed RENAME TO expire'));
-    await assertStartFails(t, 'backend', /does not fit the assistant: .*expire.*apply the migrations/);
+    await assertStartFails(t, 'backend', /lacks an object of the assistant: .*expire.*apply the migrations/);
   });
 
   test("a tool's transaction cannot commit after Stop", async (t) => {

@@ -101,8 +101,9 @@ BEGIN
 END $$;
 CREATE TRIGGER touch_conversation BEFORE INSERT ON app.prompts FOR EACH ROW EXECUTE FUNCTION app.touch_conversation();
 
--- Gives an edit the parent of the edited prompt, and by default its image. Any other prompt follows the newest one,
--- unless it names a parent that still exists. Triggers fire in the order of their names, so the conversation is locked.
+-- Gives an edit the parent of the edited prompt, and by default its image. Any other prompt follows the parent that it
+-- names, or the copy for which that was regenerated, or else the newest prompt. Triggers fire in the order of their
+-- names, so the conversation is already locked.
 CREATE FUNCTION app.use_parent() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
   IF NEW.edit_of IS NOT NULL THEN
@@ -110,7 +111,8 @@ BEGIN
       WHERE id = NEW.edit_of AND conversation = NEW.conversation;
     IF NOT FOUND THEN RAISE EXCEPTION 'the edited prompt no longer exists'; END IF;
   ELSIF NOT EXISTS (SELECT FROM app.prompts WHERE id = NEW.parent AND conversation = NEW.conversation) THEN
-    NEW.parent := (SELECT id FROM app.prompts WHERE conversation = NEW.conversation ORDER BY position DESC LIMIT 1);
+    NEW.parent := (SELECT id FROM app.prompts WHERE conversation = NEW.conversation
+      ORDER BY (edit_of = NEW.parent) IS TRUE DESC, position DESC LIMIT 1);
   END IF;
   RETURN NEW;
 END $$;

@@ -45,15 +45,16 @@ export async function runAssistant(options: AssistantOptions): Promise<void> {
     stopSignal,
     retry: { maxAttempts: 1 }, // Only deliveries are counted across crashes.
     orderBy: ({ user, offset }) => `${user}/${offset % 2}`, // A user occupies at most two of the handlers.
-    onChange: (job, change) => runStep(assistant, job, change).catch(ignoreDeletedAccount),
+    onChange: (job, change) => runStep(assistant, job, change),
   });
 }
 
-/** Rethrows the error, unless the account was deleted after it wrote the message. */
-function ignoreDeletedAccount(error: unknown): void {
-  if (!(error instanceof KalamError && error.sqlstate === UNDEFINED_OBJECT)) {
-    throw error;
+/** Returns no rows if the account was deleted after it wrote the message, and rethrows any other error. */
+function ignoreDeletedAccount(error: unknown): never[] {
+  if (error instanceof KalamError && error.sqlstate === UNDEFINED_OBJECT) {
+    return [];
   }
+  throw error;
 }
 
 /** Runs the step that a message names, unless it is no longer current. */
@@ -65,7 +66,7 @@ async function runStep(assistant: Assistant, job: RunContext, { data, user, mess
     `SELECT id, prompt, conversation, parts::text AS parts, approved FROM ${assistant.namespace}.replies
     WHERE id = $1 AND step = $2 AND status = 'running'`,
     [data.reply, data.step],
-  );
+  ).catch(ignoreDeletedAccount);
   if (!row) {
     return;
   }

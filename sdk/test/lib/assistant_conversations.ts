@@ -6,7 +6,7 @@ import { freePort } from '../../../tests/it/lib/ports.js';
 import { eventually, quick, Random, seeded } from '../../../tests/it/lib/random.js';
 import { test } from '../../../tests/it/lib/test.js';
 import { assertStrict, exchangesOf, NO_ANSWER, type SentExchange, visiblePart } from './assistant_rules.js';
-import { type Assistant, until } from './assistant_template.js';
+import { type Assistant, BUDGET, until } from './assistant_template.js';
 import { type Completion, PIXEL } from './openai.js';
 
 type Language = 'typescript' | 'python';
@@ -283,7 +283,9 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
     }
     await ann.shows('failed');
     assert.match(ann.chat.error!.message, /rate limit.*HTTP 429/);
-    const messages = await ann.column("SELECT used_writes::int FROM system.quotas WHERE table_name = 'prompts'");
+    const messages = await ann.column(
+      "SELECT used_writes::int FROM system.quotas WHERE table_name = 'prompts' AND period = 'day'",
+    );
     assert.deepEqual([await tokens(ann), messages], [0, [1]]);
   });
 
@@ -294,6 +296,25 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
     await ann.shows('failed');
     const charged = await tokens(ann);
     assert.ok(charged > 4000 && charged < 8000, `${charged} tokens are not one reservation`);
+  });
+
+  test('an error in a stream without output is retried, or shortens the input, but is not refunded', async (t) => {
+    const ann = await createUser(t, '1');
+    const failInStream = (call: Completion, code: number) =>
+      call.response.end(`data: ${JSON.stringify({ error: { code, message: 'No' } })}\n\n`);
+    failInStream(await ann.ask('2'), 429);
+    failInStream(await next(), 400);
+    const last = await next();
+    failInStream(last, 400);
+    await ann.shows('failed');
+    assert.deepEqual([last.texts('user'), (await tokens(ann)) > 4000], [['2'], true]);
+  });
+
+  test('earlier exchanges are omitted if their reservation exceeds the budget', async (t) => {
+    const ann = await createUser(t, 'x'.repeat(8000), '2');
+    await ann.column(`INSERT INTO app.usage SELECT current_date + i, ${BUDGET - 12_000} FROM generate_series(0, 1) i
+      ON CONFLICT (day) DO UPDATE SET tokens = excluded.tokens RETURNING 1`);
+    assert.deepEqual(await exchange(ann, '3'), ['2', '3']);
   });
 
   test('a call waits neither beyond its timeout nor after Stop', async (t) => {
@@ -307,6 +328,7 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
     await new Promise((done) => call.response.once('close', () => setTimeout(done, 500))); // The wait is not observable.
     await ann.chat.stop();
     await eventually(async () => assert.deepEqual(await ann.column('SELECT step FROM app.replies'), [1, 1]), 60_000);
+    assert.equal(await tokens(ann), 0);
   });
 
   test('a provider that cannot be reached costs no tokens', { tier: 'slow' }, async (t) => {
@@ -339,6 +361,14 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
     await ann.shows('done', 'Again');
     assert.deepEqual(again.texts('user'), ['a', 'b', 'c', 'd']);
     assert.deepEqual(await ann.column('SELECT count(*)::int FROM app.prompts'), [6]);
+
+    // An offline device names a parent that was regenerated, although another branch has the newest prompt.
+    const [replaced] = await ann.column("SELECT edit_of FROM app.prompts WHERE parts -> 0 ->> 'text' = 'd'");
+    await exchange(ann, 'Z', a);
+    const late = { id: 'late', conversation: ann.chat.id, parent: replaced, parts: [{ type: 'text', text: 'e' }] };
+    await ann.client.insert('app.prompts', late);
+    await ann.finish();
+    assert.deepEqual(shownPrompts(ann), ['a', 'b', 'c', 'd', 'e']);
 
     await ann.column('DELETE FROM app.conversations WHERE true RETURNING 1');
     assert.deepEqual(await ann.column('SELECT id FROM app.prompts'), []);

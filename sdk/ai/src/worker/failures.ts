@@ -1,5 +1,5 @@
 // Classifies the errors of a model's provider.
-import { APICallError } from 'ai';
+import { APICallError, StreamProviderError } from 'ai';
 
 const REASONS: Record<number, string> = {
   401: 'The model provider rejected the API key',
@@ -11,8 +11,22 @@ const REASONS: Record<number, string> = {
 const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|UND_ERR_CONNECT_TIMEOUT)$/;
 const MAX_CAUSES = 10;
 
-/** Returns the HTTP status with which the provider has responded, or 0. */
-const statusOf = (error: unknown) => (APICallError.isInstance(error) && error.statusCode) || 0;
+/** Returns an error and its causes. A gateway wraps the error of its request in one of its own. */
+function chainOf(error: unknown): Error[] {
+  const chain: Error[] = [];
+  for (let cause = error; cause instanceof Error && chain.length < MAX_CAUSES; cause = cause.cause) {
+    chain.push(cause);
+  }
+  return chain;
+}
+
+const requestErrorOf = (error: unknown) => chainOf(error).find(APICallError.isInstance);
+
+/** Returns the status of the provider's response, or of an error in its stream. Returns 0 if there is none. */
+function statusOf(error: unknown): number {
+  const reported = StreamProviderError.isInstance(error) ? error : (requestErrorOf(error) ?? Object(error));
+  return Number(reported.statusCode) || 0;
+}
 
 /** Returns true if the request may have exceeded the model's context. Providers word that error differently. */
 export const mayBeTooLarge = (error: unknown) => [400, 413].includes(statusOf(error));
@@ -20,29 +34,23 @@ export const mayBeTooLarge = (error: unknown) => [400, 413].includes(statusOf(er
 /** Returns true for a rate limit, an error of the provider's server, and a failed connection. */
 export function isTransient(error: unknown): boolean {
   const status = statusOf(error);
-  const isDisconnected = status < 400 && APICallError.isInstance(error) && error.isRetryable;
+  const isDisconnected = status < 400 && requestErrorOf(error)?.isRetryable === true;
   return status === 429 || status >= 500 || isDisconnected;
 }
 
-/** Returns true if the provider cannot have charged for the attempt, because it has rejected it or never received it. */
+/** Returns true if the provider cannot have charged for an attempt, because it has rejected or never received it. */
 export function isUncharged(error: unknown): boolean {
   const status = statusOf(error);
   if (status !== 0) {
-    return status >= 400 && status < 500;
+    return status >= 400 && status < 500 && !StreamProviderError.isInstance(error);
   }
-  let cause = error;
-  for (let depth = 0; cause instanceof Error && depth < MAX_CAUSES; depth++, cause = cause.cause) {
-    const { code = '', syscall } = cause as NodeJS.ErrnoException;
-    if (syscall === 'connect' || NOT_CONNECTED.test(code)) {
-      return true;
-    }
-  }
-  return false;
+  const isUnsent = ({ code = '', syscall }: NodeJS.ErrnoException) => syscall === 'connect' || NOT_CONNECTED.test(code);
+  return chainOf(error).some(isUnsent);
 }
 
 /** Returns the milliseconds that the header Retry-After requests, as a number or a date. Returns 0 without one. */
 export function retryAfterMs(error: unknown): number {
-  const value = (APICallError.isInstance(error) && error.responseHeaders?.['retry-after']) || '0';
+  const value = requestErrorOf(error)?.responseHeaders?.['retry-after'] || '0';
   const ms = Number.isNaN(Number(value)) ? Date.parse(value) - Date.now() : Number(value) * 1000;
   return ms > 0 ? ms : 0;
 }

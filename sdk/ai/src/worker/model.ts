@@ -14,26 +14,28 @@ const STREAM_TTL_SECONDS = 3600;
 const STOPPED_POLLS = 20;
 const STOPPED_POLL_MS = 100;
 
-type Input = Pick<Request, 'earlier' | 'messages'> & { maxTokens: number };
+type Input = Pick<Request, 'earlier' | 'messages'> & {
+  /** Returns an upper bound for the tokens of `messages(count)`. */
+  maxTokens(count: number): Promise<number>;
+};
 
 /** Calls the model, and advances the reply in the transaction that settles the cost and acknowledges the step. */
 export async function runModel(step: Step): Promise<unknown> {
-  const { namespace, dailyTokens, maxOutputTokens } = step.assistant;
+  const { namespace } = step.assistant;
   const input = await loadInput(step);
   if (!input) {
     return;
   }
 
-  const reserved = input.maxTokens + maxOutputTokens;
-  const charge = `SELECT ${namespace}.charge($1, $2)::text AS day`;
-  const [{ day }] = await select<{ day: string | null }>(step.sql, charge, [reserved, dailyTokens]);
-  if (!day) {
+  const reservation = await reserve(step, input);
+  if (!reservation) {
     return await abandon(step, 'You have used up your daily budget.');
   }
 
+  const { earlier, reserved, day } = reservation;
   const stream = await openStream(step);
   const response = await whileCurrent(step, (signal) =>
-    generate(step.assistant, { ...input, preview: stream.send, signal }),
+    generate(step.assistant, { earlier, messages: input.messages, preview: stream.send, signal }),
   );
 
   // An interrupted call reports no usage, so it keeps its reservation.
@@ -50,6 +52,21 @@ export async function runModel(step: Step): Promise<unknown> {
     await isCurrent(commit({ parts: withResponse(texts), status: 'stopped' }));
   }
   await stream.delete();
+}
+
+/** Reserves the cost of a call. Omits earlier exchanges if they exceed the budget, and returns undefined if none fit. */
+async function reserve({ assistant: { namespace, dailyTokens, maxOutputTokens }, sql }: Step, input: Input) {
+  const charge = `SELECT ${namespace}.charge($1, $2)::text AS day`;
+  for (let { earlier } = input; ; earlier = Math.floor(earlier / 2)) {
+    const reserved = (await input.maxTokens(earlier)) + maxOutputTokens;
+    const [{ day }] = await select<{ day: string | null }>(sql, charge, [reserved, dailyTokens]);
+    if (day) {
+      return { earlier, reserved, day };
+    }
+    if (earlier === 0) {
+      return undefined;
+    }
+  }
 }
 
 function statusAfter({ error, parts }: Response): Outcome['status'] {
@@ -77,8 +94,10 @@ async function loadInput(step: Step): Promise<Input | undefined> {
   const textMessages = (count: number) => toModelMessages(exchanges.slice(-count - 1), { prompt, undone });
 
   // A token has at least one byte, so rare characters cannot cost more than the reservation.
-  const request = [assistant.instructions, await textMessages(earlier), declareTools(assistant.tools)];
-  const maxTokens = Buffer.byteLength(toJson(request)) + (image ? IMAGE_TOKENS : 0);
+  async function maxTokens(count: number) {
+    const request = [assistant.instructions, await textMessages(count), declareTools(assistant.tools)];
+    return Buffer.byteLength(toJson(request)) + (image ? IMAGE_TOKENS : 0);
+  }
   return { earlier, maxTokens, messages: async (count) => withImage(await textMessages(count), image) };
 }
 

@@ -32,7 +32,7 @@ async function check({ client, namespace, account }: Assistant): Promise<void> {
 
   const mismatch = (problem: string) =>
     new Error(
-      `namespace "${namespace}" does not fit the assistant: ${problem}; ` +
+      `namespace "${namespace}" lacks an object of the assistant: ${problem}; ` +
         'apply the migrations that the reference of @kalamdb/ai describes',
     );
   for (const [table, columns] of Object.entries(COLUMNS)) {

@@ -153,22 +153,20 @@ def _to_parts(assistant: Assistant, response: ai.ModelResponse, *, with_calls: b
 
 
 def _status_of(error: Exception) -> int:
-    """Returns the HTTP status with which the provider has rejected a request, or 0."""
-    return error.status_code if isinstance(error, ModelHTTPError) and not error.in_stream else 0
+    """Returns the status of the provider's response, or of an error in its stream. Returns 0 if there is none."""
+    return error.status_code if isinstance(error, ModelHTTPError) else 0
 
 
 def _is_transient(error: Exception) -> bool:
     """Returns True for a rate limit, an error of the provider's server, and a failed connection."""
-    if isinstance(error, ModelHTTPError):
-        return error.status_code == 429 or error.status_code >= 500
-    return isinstance(error, ModelConnectionError)
+    return _status_of(error) == 429 or _status_of(error) >= 500 or isinstance(error, ModelConnectionError)
 
 
 def _is_uncharged(error: Exception) -> bool:
     """Returns True if the provider cannot have charged for a request, because it has rejected or never received it."""
     if isinstance(error, ModelConnectionError):
         return error.phase in ("pool", "connect")
-    return 400 <= _status_of(error) < 500
+    return isinstance(error, ModelHTTPError) and 400 <= error.status_code < 500 and not error.in_stream
 
 
 def _retry_after_seconds(error: Exception) -> float:

@@ -29,7 +29,8 @@ _STOPPED_POLL_SECONDS = 0.1
 class _Input:
     earlier: int
     messages: Callable[[int], list[ai.ModelMessage]]
-    max_tokens: int
+    max_tokens: Callable[[int], int]
+    """Returns an upper bound for the tokens of `messages` with the same argument."""
 
 
 async def run_model(step: Step) -> None:
@@ -39,15 +40,20 @@ async def run_model(step: Step) -> None:
     if not loaded:
         return
 
-    reserved = loaded.max_tokens + assistant.max_output_tokens
-    day = await step.db.value(f"SELECT {namespace}.charge($1, $2)", reserved, assistant.daily_tokens)
-    if not day:
-        return await step.fail("You have used up your daily budget.")
+    # Earlier exchanges are omitted if they exceed the budget.
+    earlier = loaded.earlier
+    while True:
+        reserved = loaded.max_tokens(earlier) + assistant.max_output_tokens
+        if day := await step.db.value(f"SELECT {namespace}.charge($1, $2)", reserved, assistant.daily_tokens):
+            break
+        if earlier == 0:
+            return await step.fail("You have used up your daily budget.")
+        earlier //= 2
 
     response = Response()
     path = stream_of(step.id, step.number)
     async with _open_stream(step.db, path) as preview:
-        request = Request(loaded.earlier, loaded.messages, preview)
+        request = Request(earlier, loaded.messages, preview)
         await _race(generate(assistant, request, response), _wait_for_stop(step), asyncio.sleep(TIMEOUT_SECONDS))
 
     # An interrupted call reports no usage, so it keeps its reservation.
@@ -91,13 +97,16 @@ async def _load_input(step: Step) -> _Input | None:
         instructions = ai.ModelRequest([ai.SystemPromptPart(assistant.instructions)])
         return [instructions, *to_model_messages(exchanges[-count - 1 :], [*texts, *images], undone)]
 
-    # A token has at least one byte, so rare characters cannot cost more than the reservation.
-    tools = [
-        (tool.name, tool.definition.description, tool.definition.parameters_json_schema) for tool in assistant.tools
-    ]
-    sent = [assistant.instructions, tools, texts, [one.text for one in exchanges[:-1]]]
-    size = len(to_json(sent).encode()) + sum(len(one.parts.encode()) + _FRAMING_TOKENS for one in exchanges)
-    return _Input(len(exchanges) - 1, messages, size + _IMAGE_TOKENS * len(images))
+    def max_tokens(count: int) -> int:
+        """A token has at least one byte, so rare characters cannot cost more than the reservation."""
+        sent = exchanges[-count - 1 :]
+        tools = [
+            (one.name, one.definition.description, one.definition.parameters_json_schema) for one in assistant.tools
+        ]
+        size = len(to_json([assistant.instructions, tools, texts, [one.text for one in sent[:-1]]]).encode())
+        return size + sum(len(one.parts.encode()) + _FRAMING_TOKENS for one in sent) + _IMAGE_TOKENS * len(images)
+
+    return _Input(len(exchanges) - 1, messages, max_tokens)
 
 
 async def _load_settled_branch(step: Step) -> list[StoredExchange]:

@@ -32,7 +32,7 @@ async def check_database(db: AsyncKalam, assistant: Assistant) -> None:
 
     def mismatch(problem: str) -> RuntimeError:
         advice = "apply the migrations that the reference of kalamdb.ai describes"
-        return RuntimeError(f'namespace "{namespace}" does not fit the assistant: {problem}; {advice}')
+        return RuntimeError(f'namespace "{namespace}" lacks an object of the assistant: {problem}; {advice}')
 
     for table, columns in _COLUMNS.items():
         try:

@@ -39,7 +39,7 @@ def register(db: AsyncKalam, assistant: Assistant) -> None:
     )
 
     def create() -> Worker[_Queued]:
-        handler = partial(_handle, assistant)
+        handler = partial(_run_step, assistant)
         worker = Worker(db._login, f"{assistant.namespace}.work", "replies", _Queued, handler, options)
         worker.check = partial(check_database, db, assistant)
         return worker
@@ -47,20 +47,17 @@ def register(db: AsyncKalam, assistant: Assistant) -> None:
     db._register(create)
 
 
-async def _handle(assistant: Assistant, job: AsyncJob[_Queued]) -> None:
-    try:
-        await _run_step(assistant, job)
-    except KalamError as error:
-        if error.sqlstate != _UNDEFINED_OBJECT:  # The account was deleted after it wrote the message.
-            raise
-
-
 async def _run_step(assistant: Assistant, job: AsyncJob[_Queued]) -> None:
     """Runs the step that a message names, unless it is no longer current."""
     # The parts are read and written as text, so that only this module decides how numbers and surrogates convert.
     columns = "id, step AS number, prompt, conversation, parts::text AS parts, approved"
     query = f"SELECT {columns} FROM {assistant.namespace}.replies WHERE {CURRENT}"
-    row = await job.as_user.first(query, job.row.reply, job.row.step)
+    try:
+        row = await job.as_user.first(query, job.row.reply, job.row.step)
+    except KalamError as error:
+        if error.sqlstate == _UNDEFINED_OBJECT:  # The account was deleted after it wrote the message.
+            return
+        raise
     if not row:
         return
 
