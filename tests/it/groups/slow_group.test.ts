@@ -230,6 +230,11 @@ describe('a slow group', { concurrency: false }, () => {
         await eventually(() => root.all('BEGIN; ALTER TABLE probe ALTER id SET NOT NULL; ROLLBACK'), 30_000);
       };
       await root.ok('CREATE USER TABLE IF NOT EXISTS probe (id INT)');
+      // The cleanup after an earlier failed migration runs a task too, and would reach the fault point first.
+      const unfinished = 'SELECT job_type FROM system.jobs WHERE finished_at IS NULL';
+      await eventually(async () => assert.deepEqual(await root.rows(unfinished), []), 60_000);
+      await sleep(1000); // the removal of that task follows, and is a feed entry
+      await catchUp();
       await restartWith(fault);
 
       const { error } = await root.sql(`BEGIN; ALTER TABLE ${table} ADD CHECK (n < 10);
