@@ -6,6 +6,7 @@ import { createOpenAICompatible } from '@ai-sdk/openai-compatible';
 import { type Call, fieldsOf, reveal } from '@kalamdb/ai';
 import { streamText } from 'ai';
 import { build } from 'esbuild';
+import { isCostlyMarkdown, isCostlyTex } from '../../examples/assistant-python/web/src/limits.js';
 import { quick, type Random, seeded } from '../../tests/it/lib/random.js';
 import { makeTempDir } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
@@ -202,6 +203,31 @@ test('an approval has a field for each value of its input', () => {
     ],
   );
   assert.deepEqual([{}, 'text'].map(fieldsOf), [[], [{ label: '', value: 'text' }]]);
+});
+
+test('the page does not render Markdown or TeX that would freeze it', () => {
+  const table = (columns: number, rows: number, end = '\n') =>
+    ['|a'.repeat(columns), '|-'.repeat(columns), ...Array(rows).fill('x')].join(end);
+  const nested = ['>', '- ', '1. > ', '[^a]: '].map((mark) => `Hello\n${mark.repeat(2000)}x`);
+  const emphasized = ['*', '_', '*a '].map((mark) => `${mark.repeat(3000)}x${mark.repeat(3000)}`);
+  for (const text of [...nested, ...emphasized, table(600, 600), table(600, 600, '\r')]) {
+    assert.ok(isCostlyMarkdown(text), text.slice(0, 20));
+  }
+  for (const text of [table(10, 300), '> - **a** [b](c)\n'.repeat(200), '*a*\n\n'.repeat(2000), 'a_b\n'.repeat(2000)]) {
+    assert.ok(!isCostlyMarkdown(text), text.slice(0, 20));
+  }
+
+  const environments = ['{alignedat}{99999999}', '{alignat*}{9%\n9}', '{align%\nedat}{99999999}'];
+  for (const text of ['\\def\\a{x}\\a', '\\newcommand{\\a}{x}', ...environments.map((rest) => `\\begin${rest}`)]) {
+    assert.ok(isCostlyTex(text), text);
+  }
+  for (const text of [
+    '\\left(\\det A\\right)',
+    '\\begin{align*}a\\end{align*}',
+    '\\begin{alignat}{2}a\\end{alignat}',
+  ]) {
+    assert.ok(!isCostlyTex(text), text);
+  }
 });
 
 test('the page does not round an integer in the input of a call', () => {

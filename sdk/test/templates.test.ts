@@ -624,6 +624,14 @@ async function worksInChromium(t: TestContext, language: string) {
     },
   );
 
+  await step('a reply that would crash or freeze the page is shown as plain text', async () => {
+    const [quotes, columns] = [`${'>'.repeat(4000)}x`, '\\begin{alignedat}{99999999}a\\end{alignedat}'];
+    (await ask('Nest')).end(quotes);
+    await shows('.plain', quotes);
+    (await ask('Align')).end(`$$${columns}$$`);
+    await sees(columns);
+  });
+
   await step('a conversation can begin while the server is unreachable, and survives a reload', async () => {
     assert.deepEqual(await server.root().rows('SELECT sql FROM system.unlisted_statements'), []);
     await server.kill();

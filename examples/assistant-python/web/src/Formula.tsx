@@ -2,10 +2,15 @@
 import { render } from 'katex';
 import 'katex/dist/katex.min.css';
 import { useLayoutEffect, useRef } from 'react';
+import { isCostlyTex } from './limits';
 
 export default function Formula({ text, isBlock = false }: { text: string; isBlock?: boolean }) {
   const element = useRef<HTMLSpanElement>(null);
   useLayoutEffect(() => {
+    if (isCostlyTex(text)) {
+      element.current!.textContent = text;
+      return;
+    }
     try {
       render(text, element.current!, { displayMode: isBlock, maxSize: 20, strict: false });
     } catch {

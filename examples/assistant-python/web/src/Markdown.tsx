@@ -1,9 +1,20 @@
 // Renders a model's Markdown. A manipulated model can write anything, so its output is untrusted.
 import { Check, Copy } from 'lucide-react';
-import { type ComponentProps, type ComponentType, lazy, memo, type ReactElement, Suspense, useState } from 'react';
+import {
+  Component,
+  type ComponentProps,
+  type ComponentType,
+  lazy,
+  memo,
+  type ReactElement,
+  type ReactNode,
+  Suspense,
+  useState,
+} from 'react';
 import ReactMarkdown, { type Options } from 'react-markdown';
 import remarkGfm from 'remark-gfm';
 import remarkMath from 'remark-math';
+import { isCostlyMarkdown } from './limits';
 
 /** Loads a component when it is first needed. Until then, and if that fails, its text is shown as it is. */
 function onDemand<Props extends { text: string }>(load: () => Promise<{ default: ComponentType<Props> }>) {
@@ -25,9 +36,26 @@ const OPTIONS: Options = {
   components: { a: Link, code: InlineCode, pre: Block },
 };
 
-export const Markdown = memo(({ text }: { text: string }) => (
-  <ReactMarkdown {...OPTIONS}>{withDoubleDollars(text)}</ReactMarkdown>
-));
+export const Markdown = memo(({ text }: { text: string }) => {
+  const plain = <p className="plain">{text}</p>;
+  if (isCostlyMarkdown(text)) {
+    return plain;
+  }
+  return (
+    <Boundary fallback={plain}>
+      <ReactMarkdown {...OPTIONS}>{withDoubleDollars(text)}</ReactMarkdown>
+    </Boundary>
+  );
+});
+
+/** Shows `fallback` if its children throw an error, which would otherwise remove the whole page. */
+class Boundary extends Component<{ fallback: ReactNode; children: ReactNode }> {
+  override state = { hasFailed: false };
+  static getDerivedStateFromError = () => ({ hasFailed: true });
+  override render() {
+    return this.state.hasFailed ? this.props.fallback : this.props.children;
+  }
+}
 
 const VERBATIM = /```[^]*?(?:```|$)|~~~[^]*?(?:~~~|$)|`[^`\n]+`|\$\$[^]*?\$\$|\\[\\$]/;
 // As in Pandoc, "$5 and $6" is not a formula, because a space precedes the second sign, or a digit follows it.
