@@ -317,6 +317,33 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
     assert.deepEqual(await exchange(ann, '3'), ['2', '3']);
   });
 
+  test('a call keeps its reservation if the provider reports an impossible usage', async (t) => {
+    for (const prompt_tokens of [-1e9, 1.5, 1e30]) {
+      const ann = await createUser(t);
+      const usage = { prompt_tokens, completion_tokens: 5, total_tokens: prompt_tokens + 5 };
+      const choices = [{ index: 0, delta: { content: 'Hi' }, finish_reason: 'stop' }];
+      (await ann.ask('Hello')).response.end(`data: ${JSON.stringify({ choices, usage })}\n\ndata: [DONE]\n\n`);
+      await until(() => assert.match(ann.last().metadata!.status!, /done|failed/));
+      const charged = await tokens(ann);
+      assert.ok(charged > 4000 && charged < 8000, `${charged} tokens are not one reservation`);
+    }
+  });
+
+  test('a response that ignores the output limit is ended, and is not repeated', async (t) => {
+    const ann = await createUser(t);
+    const huge = 'x'.repeat(1_000_001);
+    for (const flood of [
+      (call: Completion) => call.write(huge),
+      (call: Completion) => call.callTools(['read', huge]),
+    ]) {
+      const call = await ann.ask('Hello');
+      flood(call);
+      await hasStatus(ann, 'failed');
+      assert.deepEqual([ann.chat.error!.message, ann.calls()], ["The model's reply is too long.", []]);
+      await until(() => assert.ok(call.response.destroyed));
+    }
+  });
+
   test('a call waits neither beyond its timeout nor after Stop', async (t) => {
     const ann = await createUser(t);
     (await ann.ask('Hello')).fail(429, 'Slow down', { 'retry-after': new Date(Date.now() + 600_000).toUTCString() });

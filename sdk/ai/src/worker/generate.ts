@@ -9,7 +9,10 @@ import { findTool, type Tools } from './tools.js';
 
 const TIMEOUT_MS = 120_000;
 const RETRY_DELAYS_MS = [500, 1000, 2000];
+/** Limits the characters of a response, because a provider can ignore the limit for its tokens. */
+const MAX_RESPONSE_LENGTH = 1_000_000;
 const INCOMPLETE = 'The model stopped before the end of its reply.';
+const TOO_LONG = "The model's reply is too long.";
 const TIMED_OUT = 'The model did not finish its reply in time.';
 
 export interface Request {
@@ -38,6 +41,8 @@ interface Attempt {
   /** The texts and the reasoning by their type and the provider's id, until they end. */
   open: Map<string, Text | Reasoning>;
   hasOutput: boolean;
+  /** The characters of all texts, reasoning and arguments. */
+  length: number;
   isFinished: boolean;
   tokens?: number;
   error?: unknown;
@@ -86,6 +91,9 @@ export async function generate(assistant: Assistant, request: Request): Promise<
     return { parts, tokens };
   }
   const withoutCalls = parts.filter((part) => !isCall(part));
+  if (last.length > MAX_RESPONSE_LENGTH) {
+    return { parts: withoutCalls, tokens, error: TOO_LONG };
+  }
   if (signal.aborted || last.error === undefined) {
     return { parts: withoutCalls, tokens, error: timeout.aborted ? TIMED_OUT : INCOMPLETE };
   }
@@ -95,7 +103,7 @@ export async function generate(assistant: Assistant, request: Request): Promise<
 /** Sends one request, and returns its state when it has ended or failed. */
 async function attempt(assistant: Assistant, messages: ModelMessage[], { preview, signal }: Request): Promise<Attempt> {
   const { model, instructions, tools, maxOutputTokens, providerOptions } = assistant;
-  const state: Attempt = { parts: [], open: new Map(), hasOutput: false, isFinished: false };
+  const state: Attempt = { parts: [], open: new Map(), hasOutput: false, length: 0, isFinished: false };
   const abandoned = new AbortController();
   try {
     const { stream } = streamText({
@@ -110,6 +118,11 @@ async function attempt(assistant: Assistant, messages: ModelMessage[], { preview
       onError() {}, // The stream has the error too.
     });
     for await (const event of stream) {
+      state.length += addedText(event).length;
+      if (state.length > MAX_RESPONSE_LENGTH) {
+        state.hasOutput = true;
+        throw new RangeError(TOO_LONG);
+      }
       for (const chunk of receive(state, event, tools)) {
         await preview(chunk);
       }
@@ -121,6 +134,16 @@ async function attempt(assistant: Assistant, messages: ModelMessage[], { preview
   }
   return state;
 }
+
+function addedText(event: TextStreamPart<ToolSet>): string {
+  if (event.type === 'tool-input-delta') {
+    return event.delta;
+  }
+  return 'text' in event ? event.text : '';
+}
+
+/** Returns the tokens that a provider has reported, or undefined if they cannot be a number of tokens. */
+const validTokens = (tokens = 0) => (tokens > 0 && tokens < 2 ** 31 && Number.isInteger(tokens) ? tokens : undefined);
 
 /** Applies an event of the model's stream, and returns the chunks that preview it. Throws the error of an event. */
 function receive(state: Attempt, event: TextStreamPart<ToolSet>, tools: Tools): UIMessageChunk[] {
@@ -145,7 +168,7 @@ function receive(state: Attempt, event: TextStreamPart<ToolSet>, tools: Tools): 
       return [];
     }
     case 'finish':
-      state.tokens = event.totalUsage.totalTokens || undefined;
+      state.tokens = validTokens(event.totalUsage.totalTokens);
       state.isFinished = !['length', 'content-filter', 'error'].includes(event.finishReason);
       return [];
     case 'error':

@@ -18,6 +18,7 @@ from ._parts import METADATA, Part
 
 TIMEOUT_SECONDS = 120
 _RETRY_DELAYS_SECONDS = (0.5, 1.0, 2.0)
+_MAX_RESPONSE_LENGTH = 1_000_000  # in characters, because a provider can ignore the limit for its tokens
 _REASONS = {
     401: "The model provider rejected the API key",
     404: "The model provider does not have the configured model",
@@ -84,6 +85,7 @@ async def _attempt(assistant: Assistant, messages: list[ai.ModelMessage], reques
     tools = ModelRequestParameters(function_tools=[tool.definition for tool in assistant.tools])
     settings = (assistant.model_settings or ai.ModelSettings()) | {"max_tokens": assistant.max_output_tokens}
     started: set[int] = set()
+    length = 0
     async with model_request_stream(
         assistant.model, messages, model_settings=settings, model_request_parameters=tools
     ) as events:
@@ -92,6 +94,10 @@ async def _attempt(assistant: Assistant, messages: list[ai.ModelMessage], reques
                 kind, delta = _text_of(event)
                 is_call = isinstance(event, ai.PartStartEvent) and isinstance(event.part, ai.ToolCallPart)
                 response.has_output = response.has_output or is_call or bool(delta)
+                length += len(delta or _arguments_of(event))
+                if length > _MAX_RESPONSE_LENGTH:
+                    response.error = "The model's reply is too long."
+                    return
                 if not delta or not isinstance(event, ai.PartStartEvent | ai.PartDeltaEvent):
                     continue
                 if event.index not in started:
@@ -102,7 +108,7 @@ async def _attempt(assistant: Assistant, messages: list[ai.ModelMessage], reques
             generated = events.get()
             response.parts = _to_parts(assistant, generated, with_calls=False)
 
-    response.tokens = generated.usage.total_tokens or None
+    response.tokens = _valid_tokens(generated.usage.total_tokens)
     if generated.finish_reason in ("length", "content_filter", "error"):
         response.error = "The model stopped before the end of its reply."
     else:
@@ -124,6 +130,22 @@ def _text_of(event: object) -> tuple[str, str | None]:
     return "", None
 
 
+def _arguments_of(event: object) -> str:
+    """Returns the text that an event adds to the arguments of a call."""
+    match event:
+        case (
+            ai.PartStartEvent(part=ai.ToolCallPart(args=arguments))
+            | ai.PartDeltaEvent(delta=ai.ToolCallPartDelta(args_delta=arguments))
+        ):
+            return str(arguments or "")
+    return ""
+
+
+def _valid_tokens(tokens: object) -> int | None:
+    """Returns the tokens that a provider has reported, or None if they cannot be a number of tokens."""
+    return tokens if isinstance(tokens, int) and 0 < tokens < 2**31 else None
+
+
 def _metadata(key: str, source: object, *names: str) -> Part:
     """Returns the field of a part that stores those attributes of `source`, if the provider has set any."""
     fields = {name: value for name in names if (value := getattr(source, name, None))}
@@ -139,7 +161,7 @@ def _to_parts(assistant: Assistant, response: ai.ModelResponse, *, with_calls: b
             kind = "text" if isinstance(part, ai.TextPart) else "reasoning"
             metadata = _metadata("providerMetadata", part, "signature", *returned)
             if part.content or metadata:
-                parts.append({"type": kind, "text": part.content} | metadata)
+                parts.append({"type": kind, "text": part.content[:_MAX_RESPONSE_LENGTH]} | metadata)
         elif isinstance(part, ai.ToolCallPart) and with_calls:
             call: Part = {"type": f"tool-{part.tool_name}", "toolCallId": part.tool_call_id, "state": "input-available"}
             try:
