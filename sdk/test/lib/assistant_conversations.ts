@@ -14,7 +14,7 @@ type User = Awaited<ReturnType<Assistant['createUser']>>;
 type Device = Awaited<ReturnType<User['open']>>;
 
 const PROMPTS_PER_CONVERSATION = 8;
-const SMALL_CONTEXT_BYTES = 1500;
+const SMALL_CONTEXT_BYTES = 300;
 const firstSeed = seeded('generated conversations').seed;
 
 /** The requests of each language's generated conversations. Both use the same seeds. */
@@ -40,16 +40,14 @@ class Conversation {
   readonly requests: SentExchange[][] = [];
   /** The reasoning that preceded each response with calls, by the word in its first call's arguments. */
   private readonly thoughts = new Map<string, string>();
-  private readonly contextBytes: number;
   private words = 0;
 
   constructor(
     private readonly app: Assistant,
     private readonly user: User,
     private readonly random: Random,
-  ) {
-    this.contextBytes = random.chance(0.5) ? SMALL_CONTEXT_BYTES : Infinity;
-  }
+    private readonly contextBytes: number,
+  ) {}
 
   async run(): Promise<void> {
     for (let i = 0; i < PROMPTS_PER_CONVERSATION; i++) {
@@ -78,8 +76,8 @@ class Conversation {
   }
 
   /** Returns the next request that fits the context, after checking it and each larger one. */
-  private async nextRequest(): Promise<Completion> {
-    for (let isWhole = true; ; isWhole = false) {
+  private async nextRequest(isRetry = false): Promise<Completion> {
+    for (let count = isRetry ? this.requests.at(-1)!.length : Infinity; ; ) {
       const call = await this.app.model.next();
       assertStrict(call.body.messages);
       const sent = exchangesOf(call.body.messages);
@@ -87,7 +85,7 @@ class Conversation {
 
       await eventually(() => {
         assert.equal(this.user.last().metadata!.status, 'running');
-        assert.deepEqual(sent.map(visiblePart), shownExchanges(this.user).slice(isWhole ? 0 : -sent.length));
+        assert.deepEqual(sent.map(visiblePart), shownExchanges(this.user).slice(-count));
       }, 30_000);
       for (const { calls, reasoning } of sent.flatMap(({ responses }) => responses)) {
         const word = /w\d+x/.exec(JSON.stringify(calls[0]?.input ?? null))?.[0];
@@ -98,6 +96,7 @@ class Conversation {
         return call;
       }
       call.fail(this.random.pick([400, 413]), 'The context is too small');
+      count = 1 + Math.floor((sent.length - 1) / 2);
     }
   }
 
@@ -107,7 +106,7 @@ class Conversation {
     let call = await this.nextRequest();
     if (random.chance(0.1)) {
       call.fail(random.pick([429, 500, 503]), 'Busy');
-      call = await this.nextRequest();
+      call = await this.nextRequest(true);
     }
     if (random.chance(0.03) && !quick) {
       await this.begin(call, '', this.word());
@@ -218,7 +217,8 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
       t.after(() => app.server.root().ok('ALTER TOPIC app.work SET (visibility_timeout_seconds = 10)'));
     }
     for (let i = 0; i < (quick ? 1 : 20); i++) {
-      const conversation = new Conversation(app, await createUser(t), new Random(firstSeed + i));
+      const contextBytes = i % 2 === 0 ? SMALL_CONTEXT_BYTES : Infinity;
+      const conversation = new Conversation(app, await createUser(t), new Random(firstSeed + i), contextBytes);
       await conversation.run();
       transcripts[language].push(...conversation.requests);
     }
