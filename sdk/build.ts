@@ -139,6 +139,7 @@ function declare(dirs: string[], to: string): void {
       typeRoots: [join(root, 'node_modules/@types')],
     },
     include: dirs.map((dir) => join(root, 'sdk', dir, 'src')),
+    exclude: [], // The repository's type check omits the files whose libraries it does not install.
   };
   mkdirSync(to, { recursive: true });
   writeJson(join(to, 'tsconfig.json'), config);

@@ -20,6 +20,7 @@ const sections: [string, string, string[]][] = [
       'chat-recipes',
       'threads',
       'assistants',
+      'copilotkit',
       'pagination',
       'files',
       'text-search',

@@ -59,8 +59,11 @@ before(async () => {
 });
 after(() => server.stop());
 
+// tests/clients/slow/copilotkit.test.ts checks the entry point whose peers the repository does not install.
+const entries = () => packages.flatMap((p) => p.entries).filter((name) => name !== '@kalamdb/ai/copilotkit');
+
 test('each entry point has the same exports with import and with require', async () => {
-  const names = packages.flatMap((p) => p.entries);
+  const names = entries();
   const keysOf = async (type: string, load: string) => {
     const code = `for (const name of ${JSON.stringify(names)}) console.log(name + ': ' +
       Object.keys(${load}(name)).filter((n) => n !== 'default' && n !== 'module.exports').sort())`;
@@ -94,7 +97,7 @@ test('kalam-link re-exports @kalamdb/client instead of copying it', async () => 
 test('the type declarations compile in a strict project', { tier: 'slow' }, async () => {
   writeFileSync(join(project, 'use.mts'), program("import { Auth, createClient, KalamError } from '@kalamdb/client';"));
   writeFileSync(join(project, 'use.cts'), program("import { Auth, createClient, KalamError } from 'kalam-link';"));
-  const all = packages.flatMap((p) => p.entries).map((name, i) => `import * as m${i} from '${name}'; void m${i};\n`);
+  const all = entries().map((name, i) => `import * as m${i} from '${name}'; void m${i};\n`);
   writeFileSync(join(project, 'all.mts'), all.join(''));
   const options = {
     strict: true,

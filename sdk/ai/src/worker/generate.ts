@@ -1,7 +1,7 @@
 // Calls the model. A request that fails before any output is repeated, so the user never sees a text start again.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { jsonSchema, type ModelMessage, streamText, type TextStreamPart, type ToolSet, type UIMessageChunk } from 'ai';
-import { z } from 'zod';
+import { z } from 'zod/v4';
 import { isCall, type Part, type Reasoning, type Text } from '../parts.js';
 import { explainModelError, isTransient, isUncharged, mayBeTooLarge, retryAfterMs } from './failures.js';
 import type { Assistant } from './options.js';

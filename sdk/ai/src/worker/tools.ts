@@ -1,6 +1,6 @@
 // The step that runs one call of a tool, or requests the user's approval for it.
 import { KalamError } from '@kalamdb/client';
-import { z } from 'zod';
+import { z } from 'zod/v4';
 import { type Call, nameOf, reasonOf } from '../parts.js';
 import { MAY_HAVE_RUN } from './input.js';
 import { advance, isCurrent, NOT_CURRENT, type Outcome, type Sql, type Step, toJson } from './step.js';

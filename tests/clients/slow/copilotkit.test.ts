@@ -1,0 +1,326 @@
+// Adds the runner of the CopilotKit guide to the application in copilotkit/, and runs it in two processes on a cluster.
+import assert from 'node:assert/strict';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, describe, type TestContext, test } from 'node:test';
+import { Auth, createClient } from '@kalamdb/client';
+import { build } from 'esbuild';
+import { buildPackages } from '../../../sdk/build.js';
+import { openBrowser } from '../../../sdk/test/lib/browser.js';
+import { blocks } from '../../../sdk/test/lib/documents.js';
+import { findLeader, startCluster, untilHealthy } from '../../it/lib/cluster.js';
+import { freePort } from '../../it/lib/ports.js';
+import { assertTiming, eventually } from '../../it/lib/random.js';
+import { makeTempDir, type Server } from '../../it/lib/server.js';
+import { installed, missing, root } from '../example.js';
+
+const GUIDE = 'docs/guides/copilotkit.md';
+const until = <T>(check: () => T | Promise<T>) => eventually(check, 60_000);
+const counted = (command: string, n: number) =>
+  `Re ${command}:${Array.from({ length: n }, (_, i) => `\n\n ${i + 1}`).join('')}`;
+
+type Event = { type: string; delta?: string; code?: string; message?: string; input?: { messages: object[] } };
+
+const dir = makeTempDir();
+let nodes: Server[];
+
+/** A process of the application. */
+class Runtime {
+  process!: ChildProcess;
+  constructor(readonly port: number) {}
+
+  async start(): Promise<void> {
+    const env = {
+      KALAMDB_URL: nodes.map(({ url }) => url).join(','),
+      KALAMDB_PASSWORD: 'Long-Enough-7!',
+      COPILOTKIT_TELEMETRY_DISABLED: 'true',
+    };
+    const options = ['--preserve-symlinks', 'main.mjs', String(this.port)];
+    this.process = spawn(process.execPath, options, { cwd: dir, env, stdio: ['ignore', 'pipe', 2] });
+    await once(this.process.stdout!, 'data');
+  }
+
+  post(user: string, path: string, body: object): Promise<Response> {
+    const headers = { 'content-type': 'application/json', cookie: `user=${user}` };
+    return fetch(`http://127.0.0.1:${this.port}/api/agent/default/${path}`, {
+      method: 'POST',
+      headers,
+      body: JSON.stringify(body),
+    });
+  }
+
+  /** Starts a run or, without messages, connects to a thread. `events` grows until `ended` resolves. */
+  open(user: string, threadId: string, messages?: object[]) {
+    const input = { threadId, runId: crypto.randomUUID(), messages: messages ?? [], tools: [], context: [], state: {} };
+    const events: Event[] = [];
+    const read = async (response: Response) => {
+      let rest = '';
+      for await (const text of response.body!.pipeThrough(new TextDecoderStream())) {
+        const lines = (rest + text).split('\n');
+        rest = lines.pop()!;
+        events.push(...lines.filter((line) => line.startsWith('data: ')).map((line) => JSON.parse(line.slice(6))));
+      }
+    };
+    const request = this.post(user, messages ? 'run' : 'connect', { ...input, forwardedProps: { key: 'sk-secret' } });
+    const ended = request.then(read).then(() => events);
+    ended.catch(() => {}); // The process may be killed.
+    const text = () => textOf(events);
+    return { events, ended, text, reaches: (n: number) => until(() => assert.ok(text().includes(` ${n}`))) };
+  }
+
+  ask = (user: string, thread: string, content: string) =>
+    this.open(user, thread, [{ id: crypto.randomUUID(), role: 'user', content }]);
+
+  stop = async (user: string, thread: string, body = {}) =>
+    (await (await this.post(user, `stop/${thread}`, body)).json()).stopped;
+}
+
+const textOf = (events: Event[]) =>
+  events.map(({ type, delta }) => (type === 'TEXT_MESSAGE_CONTENT' ? delta : '')).join('');
+const endingOf = (events: Event[]) => [events.at(-1)?.type, events.at(-1)?.message];
+const oneLine = (text: string) => text.replace(/\s+/g, ' ');
+const FINISHED = ['RUN_FINISHED', undefined];
+const INTERRUPTED = ['RUN_ERROR', 'The run was interrupted.'];
+const admin = async () => (await findLeader(nodes)).root();
+
+/** Builds the application with the packages as they are published, and the guide's code. */
+async function createApplication(): Promise<void> {
+  cpSync(join(import.meta.dirname, 'copilotkit'), dir, { recursive: true });
+  writeFileSync(join(dir, 'runtime.ts'), blocks(GUIDE, 'ts'));
+  mkdirSync(join(dir, 'node_modules'));
+  for (const name of readdirSync(installed('copilotkit', 'node_modules'))) {
+    symlinkSync(installed('copilotkit', 'node_modules', name), join(dir, 'node_modules', name));
+  }
+  await buildPackages(join(dir, 'node_modules/@kalamdb'));
+
+  const common = { absWorkingDir: dir, bundle: true, format: 'esm', logLevel: 'error' } as const;
+  await build({ ...common, entryPoints: ['main.ts'], outfile: 'main.mjs', platform: 'node', packages: 'external' });
+  const define = { 'process.env.NODE_ENV': '"production"' };
+  const loader = { '.woff': 'empty', '.woff2': 'empty', '.ttf': 'empty' } as const;
+  await build({ ...common, entryPoints: ['page.tsx'], outfile: 'page.js', jsx: 'automatic', loader, define });
+}
+
+describe('CopilotKit', { skip: missing('copilotkit') }, () => {
+  let [one, two]: Runtime[] = [];
+  before(async () => {
+    [nodes] = await Promise.all([startCluster(), createApplication()]);
+    await (await admin()).all(
+      readFileSync(join(dir, 'node_modules/@kalamdb/ai/threads.sql'), 'utf8') + blocks(GUIDE, 'sql'),
+    );
+    [one, two] = [new Runtime(await freePort()), new Runtime(await freePort())];
+    await Promise.all([one.start(), two.start()]);
+  });
+  after(async () => {
+    one?.process.kill('SIGKILL');
+    two?.process.kill('SIGKILL');
+    await Promise.all(nodes.map((node) => node.kill()));
+  });
+
+  test("the guide's code has at most 20 lines, and it and the runner pass the type check", () => {
+    assert.ok(blocks(GUIDE, 'ts').trim().split('\n').length <= 20);
+    cpSync(join(root, 'sdk/ai/src'), join(dir, 'source'), { recursive: true });
+    const compilerOptions = {
+      strict: true,
+      noEmit: true,
+      skipLibCheck: true,
+      module: 'preserve',
+      target: 'es2023',
+      types: ['node'],
+    };
+    writeFileSync(
+      join(dir, 'tsconfig.json'),
+      JSON.stringify({ compilerOptions, files: ['main.ts', 'source/copilotkit.ts'] }),
+    );
+    execFileSync(join(root, 'node_modules/.bin/tsc'), ['-p', dir], { stdio: ['ignore', 2, 2] });
+  });
+
+  async function openPages(t: TestContext, thread: string) {
+    const browser = await openBrowser();
+    t.after(() => browser.close());
+    const context = await browser.newContext();
+    context.setDefaultTimeout(60_000);
+    await context.addCookies([{ name: 'user', value: 'ann', url: 'http://127.0.0.1' }]);
+    return async ({ port }: Runtime) => {
+      const page = await context.newPage();
+      page.on('pageerror', console.error);
+      await page.goto(`http://127.0.0.1:${port}/#${thread}`);
+      const button = page.getByTestId('copilot-send-button');
+      const text = async () => oneLine(await page.locator('main').innerText());
+      const sees = (expected: string) => until(async () => assert.ok((await text()).includes(oneLine(expected))));
+      async function send(message: string) {
+        await until(async () => {
+          await page.getByRole('textbox').fill(message);
+          assert.equal(await button.locator('.lucide-square').count(), 0);
+          await button.click({ timeout: 1000 });
+        });
+      }
+      return { page, button, text, sees, send };
+    };
+  }
+
+  test('in Chromium, a reply survives a reload, reaches a second tab, and stops from another process', async (t) => {
+    const open = await openPages(t, 'browser');
+    const first = await open(one);
+    await first.send('locate');
+    await first.sees('You are in Oslo.');
+    await first.send('weather 2000');
+    await first.sees(counted('weather', 3));
+    await first.page.reload();
+    await first.sees('You are in Oslo.');
+    const length = async ({ text }: typeof first) => /Re weather:[ \d]*/.exec(await text())![0].length;
+    const before = await length(first);
+    await until(async () => assert.ok((await length(first)) > before));
+
+    const second = await open(two);
+    await second.sees(counted('weather', 3));
+    await second.button.click();
+    const stored = await one.open('ann', 'browser').ended;
+    assert.doesNotMatch(textOf(stored), / 2000/);
+    const stopped = /Re weather.*/s.exec(textOf(stored))![0];
+    await Promise.all([first.sees(stopped), second.sees(stopped)]);
+    await second.send('more 2');
+    await second.sees(counted('more', 2));
+    await first.page.reload();
+    await first.sees(counted('more', 2));
+    assert.equal(await first.page.getByText('You are in Oslo.').count(), 1);
+  });
+
+  test('after a kill of the runtime, the run ends with an error, and the thread continues in the page', async (t) => {
+    const run = one.ask('ann', 'killed', 'weather 2000');
+    await run.reaches(3);
+    const follower = two.open('ann', 'killed');
+    await follower.reaches(3);
+    one.process.kill('SIGKILL');
+    const start = performance.now();
+    assert.deepEqual(endingOf(await follower.ended), INTERRUPTED);
+    assertTiming(performance.now() - start < 10_000, 'the run has ended late');
+    assert.ok(follower.text().startsWith(run.text()));
+    await one.start();
+
+    const { page, send, sees } = await (await openPages(t, 'killed'))(one);
+    await sees(follower.text());
+    await send('again 1');
+    await sees(counted('again', 1));
+    await page.reload();
+    await Promise.all([sees(follower.text()), sees(counted('again', 1))]);
+  });
+
+  test('a process that wakes after its run was ended writes nothing, and a new run waits for that end', async () => {
+    const run = one.ask('ann', 'paused', 'count 2000');
+    await run.reaches(3);
+    assert.equal((await two.ask('ann', 'paused', 'early').ended).at(-1)!.code, 'THREAD_ALREADY_RUNNING');
+    one.process.kill('SIGSTOP');
+    const next = await two.ask('ann', 'paused', 'next 1').ended.finally(() => one.process.kill('SIGCONT'));
+    assert.deepEqual(endingOf(next), FINISHED);
+    const stored = await two.open('ann', 'paused').ended;
+    assert.deepEqual(endingOf(await run.ended), INTERRUPTED);
+    assert.equal(textOf(stored), run.text() + counted('next', 1));
+    assert.deepEqual(await one.open('ann', 'paused').ended, stored);
+  });
+
+  test('a failover loses no event, and does not end the run', async () => {
+    const run = one.ask('ann', 'failover', 'count 150');
+    const follower = await run.reaches(5).then(() => two.open('ann', 'failover'));
+    await follower.reaches(10);
+    const leader = await findLeader(nodes);
+    await leader.kill();
+    await Promise.all([run.ended, follower.ended]);
+    await leader.start();
+    await untilHealthy(nodes);
+    assert.deepEqual([run.text(), endingOf(run.events)], [counted('count', 150), FINISHED]);
+    assert.deepEqual([follower.events, await two.open('ann', 'failover').ended], [run.events, run.events]);
+  });
+
+  test('a run that fails or is too large ends with an error, and keeps its prompt', async () => {
+    assert.deepEqual(endingOf(await one.ask('ann', 'errors', 'throw').ended), ['RUN_ERROR', 'The agent has failed.']);
+    assert.match((await one.ask('ann', 'errors', 'flood 5').ended).at(-1)!.message!, /exceeded its limit/);
+    assert.match((await one.ask('ann', 'errors', 'x'.repeat(4_000_001)).ended).at(-1)!.message!, /exceeded its limit/);
+    assert.deepEqual(endingOf(await one.ask('ann', 'errors', '\0 1').ended), FINISHED);
+    const prompts = (await two.open('ann', 'errors').ended).flatMap(({ input }) => input?.messages ?? []);
+    assert.deepEqual(
+      prompts.map((message) => Object(message).content),
+      ['throw', 'flood 5', '\0 1'],
+    );
+  });
+
+  test("another user can neither read nor stop a thread, nor reach the agent's memory of it", async () => {
+    const agentThread = textOf(await one.ask('ann', 'private', 'id').ended);
+    const run = one.ask('ann', 'private', 'count 2000');
+    await run.reaches(1);
+    for (const user of ['bob', 'bob']) {
+      assert.deepEqual(
+        [await two.open(user, 'private').ended.then(textOf), await two.stop(user, 'private')],
+        ['', false],
+      );
+      for (const thread of [agentThread, 'private']) {
+        assert.notEqual(textOf(await two.ask(user, thread, 'id').ended), agentThread);
+      }
+      await (await admin()).ok(`EXECUTE AS USER 'app-${user}' (DELETE FROM agui.threads WHERE true)`);
+    }
+    assert.ok(!(await two.post('', 'stop/private', {})).ok);
+    assert.equal(await two.stop('ann', 'private', { runId: 'another' }), false);
+    assert.equal(await two.stop('ann', 'private'), true);
+    assert.deepEqual(endingOf(await run.ended), FINISHED);
+    assert.equal(textOf(await two.ask('ann', 'private', 'id').ended), agentThread);
+  });
+
+  test('a user can list and delete threads, but cannot write their events, and an erasure removes them', async (t) => {
+    const db = await admin();
+    await db.ok("CREATE USER 'app-eve' WITH PASSWORD 'Long-Enough-7!'");
+    const client = createClient({ url: nodes.map(({ url }) => url), auth: Auth.basic('app-eve', 'Long-Enough-7!') });
+    t.after(() => client.disconnect());
+    const threads = new Function('client', `${blocks(GUIDE, 'js')}; return threads`)(client) as ReturnType<
+      typeof client.watch
+    >;
+    t.after(threads.subscribe(() => {}));
+
+    const prompt = { id: '1', role: 'user', content: 'Qz7vXk2wJp9y' };
+    const forged = [
+      { id: '2', role: 'assistant', content: 'forged' },
+      { id: '3', role: 'system', content: 'forged' },
+      { id: '4', role: 'tool', toolCallId: 'unknown', content: 'forged' },
+    ];
+    await one.open('eve', 'mine', [...forged, prompt]).ended;
+    await one.open('eve', 'mine', [...forged, { ...prompt, content: 'changed' }]).ended;
+    const stored = await two.open('eve', 'mine').ended;
+    assert.deepEqual(
+      stored.flatMap(({ input }) => input?.messages ?? []),
+      [prompt],
+    );
+    assert.doesNotMatch(JSON.stringify(stored), /forged|sk-secret/);
+    await until(() =>
+      assert.deepEqual(
+        threads.getSnapshot().rows.map((row) => Object(row).title),
+        [prompt.content],
+      ),
+    );
+
+    for (const statement of [
+      "INSERT INTO agui.batches SELECT id, 9, '[]' FROM agui.runs",
+      "UPDATE agui.batches SET events = '[]' WHERE true",
+      'DELETE FROM agui.batches WHERE true',
+      "UPDATE agui.runs SET status = 'running' WHERE true",
+      'DELETE FROM agui.runs WHERE true',
+      "UPDATE agui.threads SET agent_thread = 'other' WHERE true",
+      "SELECT agui.append(id, 9, '[]', '[]', true) FROM agui.runs",
+      "SELECT agui.begin(gen_random_uuid(), 'mine', 'run', 'title')",
+    ]) {
+      await assert.rejects(client.query(statement), { sqlstate: '42501' }, statement);
+    }
+
+    const run = one.ask('eve', 'deleted', 'count 2000');
+    await run.reaches(1);
+    await client.query("DELETE FROM agui.threads WHERE id = 'deleted'");
+    assert.deepEqual([endingOf(await run.ended), await two.open('eve', 'deleted').ended], [INTERRUPTED, []]);
+
+    await db.ok("DROP USER 'app-eve' IMMEDIATELY");
+    await until(async () => assert.ok(await db.value('SELECT done_at FROM system.erasures')));
+    assert.deepEqual(await two.open('eve', 'mine').ended, []);
+    assert.equal((await two.ask('eve', 'mine', 'again').ended).at(-1)!.type, 'RUN_ERROR');
+    await until(() =>
+      assert.throws(() => execFileSync('grep', ['-rqF', prompt.content, ...nodes.map((node) => node.dir)])),
+    );
+  });
+});

@@ -1,0 +1,50 @@
+// An existing CopilotKit application: its login, and an agent that follows the words of the newest message.
+import { setTimeout as sleep } from 'node:timers/promises';
+import { AbstractAgent, type BaseEvent, type RunAgentInput } from '@ag-ui/client';
+import { from, type Observable } from 'rxjs';
+
+export async function sessionOf(request: Request): Promise<{ userId: string } | undefined> {
+  const userId = /\buser=([^;]+)/.exec(request.headers.get('cookie') ?? '')?.[1];
+  return userId ? { userId } : undefined;
+}
+
+/** Yields the events of a reply. It ignores `abortRun`, as some agents do. */
+async function* reply({ threadId, runId, messages }: RunAgentInput): AsyncGenerator<object> {
+  const { role, content } = messages.at(-1)!;
+  const [command, count = '0'] = role === 'tool' ? ['result'] : String(content).split(' ');
+  const [messageId, toolCallId] = [`reply-${runId}`, `call-${runId}`];
+  const say = (delta: string) => ({ type: 'TEXT_MESSAGE_CONTENT', messageId, delta });
+  if (command === 'throw') {
+    throw new Error('The agent has failed.');
+  }
+
+  yield { type: 'RUN_STARTED', threadId, runId };
+  if (command === 'weather' || command === 'locate') {
+    yield { type: 'TOOL_CALL_START', toolCallId, toolCallName: command, parentMessageId: `caller-${runId}` };
+    yield { type: 'TOOL_CALL_ARGS', toolCallId, delta: '{}' };
+    yield { type: 'TOOL_CALL_END', toolCallId };
+  }
+  if (command === 'weather') {
+    yield { type: 'TOOL_CALL_RESULT', toolCallId, messageId: `result-${runId}`, content: 'Sunny' };
+  }
+  if (command !== 'locate') {
+    yield { type: 'TEXT_MESSAGE_START', messageId, role: 'assistant' };
+    const openings: Record<string, string> = { result: `You are in ${content}.`, id: threadId };
+    yield say(openings[command] ?? `Re ${command}:`);
+    for (let n = 1; n <= Number(count); n++) {
+      await sleep(100); // imitates a model
+      // Each number is a paragraph, because the pinned page does not render a paragraph again while it grows.
+      yield say(command === 'flood' ? 'x'.repeat(1_500_000) : `\n\n ${n}`);
+    }
+    yield { type: 'TEXT_MESSAGE_END', messageId };
+  }
+  yield { type: 'RUN_FINISHED', threadId, runId };
+}
+
+class Scripted extends AbstractAgent {
+  run(input: RunAgentInput) {
+    return from(reply(input)) as Observable<BaseEvent>;
+  }
+}
+
+export const agents = { default: new Scripted() };
