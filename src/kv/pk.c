@@ -153,15 +153,28 @@ static enum kl_rc encode_value(
     return KL_OK;
 }
 
+/* Returns the error for a buffer that has failed. Many callers' buffers hold only the longest valid key, so this
+ * measures the key in a buffer of its own to distinguish that from a lack of memory. */
+static enum kl_rc explain_failed_buffer(
+    const struct key_kind *p, const struct kl_val *vals, size_t n, uint32_t any_scale, struct kl_err *err) {
+    char storage[KL_PK_MAX + 1];
+    struct kl_buf key = kl_buf_on(storage, p->max + 1);
+    for (size_t i = 0; i < n; i++, any_scale >>= 1) {
+        KL_TRY(encode_value(p, &vals[i], any_scale & 1, &key, err));
+    }
+    return key.failed ? too_long(p, err) : kl_fail(err, KL_E_NOMEM, "out of memory for a %s", p->name);
+}
+
 /* Appends the encoding of n key columns and enforces the size limit. On an error, `out` keeps its original length. */
 static enum kl_rc encode_values(const struct key_kind *p, const struct kl_val *vals, size_t n, uint32_t any_scale,
     struct kl_buf *out, struct kl_err *err) {
     size_t start = out->len;
+    uint32_t scales = any_scale;
     enum kl_rc rc = KL_OK;
-    for (size_t i = 0; i < n && rc == KL_OK; i++, any_scale >>= 1) {
-        rc = encode_value(p, &vals[i], any_scale & 1, out, err);
+    for (size_t i = 0; i < n && rc == KL_OK; i++, scales >>= 1) {
+        rc = encode_value(p, &vals[i], scales & 1, out, err);
         if (rc == KL_OK && out->failed) {
-            rc = kl_fail(err, KL_E_NOMEM, "out of memory for a %s", p->name);
+            rc = explain_failed_buffer(p, vals, n, any_scale, err);
         }
         if (rc == KL_OK && out->len - start > p->max) {
             rc = too_long(p, err);

@@ -155,14 +155,17 @@ static enum kl_rc collect_point(struct kl__dml *d, struct kl_val *row, struct ma
     for (size_t i = 0; i < d->table->n_pk; i++) {
         row[d->table->pk[i]] = key[i];
     }
-    KL_TRY(kl__dml_key(d, row, &k));
+    enum kl_rc rc = kl__dml_key(d, row, &k);
+    if (rc != KL_OK) {
+        return rc == KL_E_TOO_LARGE ? KL_OK : rc; /* no row can have a key that is too long */
+    }
     if (d->table->type == KL_TABLE_STREAM) {
         struct kl__stream_row r;
         bool exists = kl__stream_find(d->shard->streams, d->table->id, d->scope.user, kl_buf_view(&d->writer->pk), &r);
         return exists ? consider_row(d, r.bytes, r.seq, NULL, m) : KL_OK;
     }
 
-    enum kl_rc rc = kl__dml_find_key(d, &k, &seq);
+    rc = kl__dml_find_key(d, &k, &seq);
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && d->cmd->unseen_seq > 0 && seq >= d->cmd->unseen_seq)) {
         return KL_OK;
     }
