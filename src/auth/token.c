@@ -23,6 +23,7 @@
 #include "auth/expiry.h"
 #include "auth/internal.h"
 #include "auth/password_account.h"
+#include "auth/peek.h"
 #include "auth/supabase.h"
 #include "base/json.h"
 #include <openssl/core_names.h>
@@ -513,13 +514,18 @@ static enum kl_rc check_signature(struct kl_tokens *t, const struct parts *p, st
     return invalid(err);
 }
 
+/* Splits a token into its parts, and checks its signature. */
+static enum kl_rc split_signed(struct kl_tokens *t, struct kl_slice jwt, struct parts *ret, struct kl_err *err) {
+    if (jwt.len == 0 || jwt.len > KL_AUTH_TOKEN_MAX || !split(jwt, ret) || ret->mac.len != MAC_TEXT) {
+        return invalid(err);
+    }
+    return check_signature(t, ret, err);
+}
+
 enum kl_rc kl_tokens_verify(
     struct kl_tokens *t, struct kl_slice jwt, struct kl_arena *arena, struct kl_token_claims *ret, struct kl_err *err) {
     struct parts p;
-    if (jwt.len == 0 || jwt.len > KL_AUTH_TOKEN_MAX || !split(jwt, &p) || p.mac.len != MAC_TEXT) {
-        return invalid(err);
-    }
-    KL_TRY(check_signature(t, &p, err));
+    KL_TRY(split_signed(t, jwt, &p, err));
     if (!header_valid(p.header, arena)) {
         return invalid(err);
     }
@@ -530,6 +536,14 @@ enum kl_rc kl_tokens_verify(
     }
     *ret = claims;
     return KL_OK;
+}
+
+struct kl_slice kl_tokens_peek(struct kl_tokens *t, struct kl_slice jwt, const char *claim, struct kl_arena *arena) {
+    struct parts p;
+    if (split_signed(t, jwt, &p, NULL) != KL_OK) {
+        return KL_SLICE_NONE;
+    }
+    return kl_json_text(decode_part(p.claims, arena), claim, arena);
 }
 
 enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice jwt, enum kl_token_kind kind,

@@ -2,6 +2,7 @@
  *
  * Operations on passwords, revocations and users run through kl_engine_auth and complete on this event loop. The
  * request is held in the meantime. */
+#include "auth/peek.h"
 #include "net/core/feed_wait.h"
 #include "net/core/routing.h"
 #include "net/routes/routes.h"
@@ -93,6 +94,23 @@ static void respond_tokens(struct kl_net__request *r, const struct kl_auth_op *o
     kl_net__respond_json(r, 200);
 }
 
+static struct kl_slice cookie(const struct kl_net__request *r, const char *name) {
+    return kl_cookie_get(kl_net__header(r, "cookie"), name);
+}
+
+static struct kl_slice bearer(const struct kl_net__request *r) {
+    return kl_auth_scheme(r->headers.authorization, "Bearer");
+}
+
+/* Returns true if the bearer token and the refresh cookie both have a claim, with different values. The cookies belong
+ * to the browser's most recent login, which can precede the retry of an earlier user's logout. */
+static bool differs_from_cookie(struct kl_net__request *r, const char *claim) {
+    struct kl_tokens *tokens = r->loop->net->options.tokens;
+    const struct kl_slice own = kl_tokens_peek(tokens, bearer(r), claim, &r->arena);
+    const struct kl_slice other = kl_tokens_peek(tokens, cookie(r, "kalamdb_refresh"), claim, &r->arena);
+    return own.len > 0 && other.len > 0 && !kl_slice_eq(own, other);
+}
+
 static void respond_logged_out(struct kl_net__request *r) {
     char storage[128];
     struct kl_buf text = kl_buf_on(storage, sizeof(storage));
@@ -127,8 +145,11 @@ static void on_done(struct kl_auth_op *op) {
         respond_tokens(r, op);
         return;
     case KL_AUTH_LOGOUT:
-        set_cookie(r, "kalamdb_auth", KL_SLICE_NONE, 0);
-        set_cookie(r, "kalamdb_refresh", KL_SLICE_NONE, 0);
+        /* The cookies of the user's other sessions are deleted too, because the next person could use them. */
+        if (!differs_from_cookie(r, "sub")) {
+            set_cookie(r, "kalamdb_auth", KL_SLICE_NONE, 0);
+            set_cookie(r, "kalamdb_refresh", KL_SLICE_NONE, 0);
+        }
         kl_net__after_feed(r, KL_FEED_CONFIRMED, respond_logged_out);
         return;
     case KL_AUTH_SETUP: {
@@ -249,14 +270,6 @@ void kl_net__auth_login(struct kl_net__request *r) {
     kl_net__submit_auth(r, op);
 }
 
-static struct kl_slice cookie(const struct kl_net__request *r, const char *name) {
-    return kl_cookie_get(kl_net__header(r, "cookie"), name);
-}
-
-static struct kl_slice bearer(const struct kl_net__request *r) {
-    return kl_auth_scheme(r->headers.authorization, "Bearer");
-}
-
 void kl_net__auth_code(struct kl_net__request *r) {
     char code[KL_LOGIN_CODE_BYTES + 1];
     if (!kl_net__admit_login(r)) {
@@ -309,7 +322,8 @@ void kl_net__auth_logout(struct kl_net__request *r) {
     if (!token.len) {
         token = cookie(r, "kalamdb_auth");
     }
-    struct kl_slice refresh = cookie(r, "kalamdb_refresh");
+    /* The cookie is needed if the bearer token has expired. */
+    struct kl_slice refresh = differs_from_cookie(r, "sid") ? KL_SLICE_NONE : cookie(r, "kalamdb_refresh");
     struct kl_oidc *oidc = r->loop->net->options.oidc;
     struct kl_oidc_identity *identity =
         kl_oidc_is_provider_token(oidc, token) ? KL_ARENA_NEW(&r->arena, struct kl_oidc_identity) : NULL;

@@ -132,6 +132,32 @@ describe('sessions', () => {
     }
     assert.equal((await refresh(third.refresh_token)).status, 401);
   });
+  test('a logout does not end another session whose cookies it carries', async () => {
+    for (const name of ['bert', 'alma']) await server.createUser(name);
+    const cookiesOf = ({ json }: JsonResponse) =>
+      `kalamdb_auth=${json.access_token}; kalamdb_refresh=${json.refresh_token}`;
+    const isActive = async ({ json }: JsonResponse) => (await bearer(json.access_token).sql('SELECT 1')).http === 200;
+    /** Returns the number of cookies that the response deletes. */
+    async function logout(cookies: JsonResponse, token?: string) {
+      const headers = { cookie: cookiesOf(cookies), ...(token && { authorization: `Bearer ${token}` }) };
+      const response = await call('POST', '/v1/api/auth/logout', undefined, headers);
+      assert.equal(response.status, 200);
+      return response.headers['set-cookie']?.length ?? 0;
+    }
+    const [first, second, alma] = [await login('bert'), await login('bert'), await login('alma')];
+    // The later requests are retries with a revoked token.
+    for (const [cookies, deleted] of [
+      [alma, 0],
+      [alma, 0],
+      [second, 2],
+    ] as const) {
+      assert.equal(await logout(cookies, first.json.refresh_token), deleted);
+      assert.deepEqual([await isActive(first), await isActive(cookies)], [false, true]);
+    }
+    assert.equal(await logout(second, second.json.access_token), 2);
+    assert.equal(await logout(alma), 2);
+    assert.deepEqual([await isActive(second), await isActive(alma)], [false, false]);
+  });
   test('a user can change their own password', async () => {
     const paul = await server.createUser('paul');
     const change = async (old_password: string, new_password: string, token: string) =>
