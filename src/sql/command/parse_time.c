@@ -1,11 +1,15 @@
 /* Parses the timestamps and durations in statements about history and tokens. */
 #include "sql/command/parse_time.h"
 
+#include <ctype.h>
+
 #define HISTORY_MAX_DAYS 3650
 
+/* Returns true if the last word is "ago". A time zone, such as America/Chicago, can end in those letters too. */
 static bool ends_with_ago(struct kl_slice text) {
     text = kl_slice_trim(text);
-    return text.len > 3 && kl_slice_ieq_str(kl_slice_from(text, text.len - 3), "ago");
+    return text.len > 4 && kl_slice_ieq_str(kl_slice_from(text, text.len - 3), "ago") &&
+           isspace((unsigned char)text.ptr[text.len - 4]);
 }
 
 bool kl_sql__parse_duration(struct kl_slice text, struct kl_interval *ret) {

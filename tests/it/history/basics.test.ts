@@ -271,7 +271,10 @@ describe('history', { concurrency: false }, () => {
         ['D -1'],
       );
     }
-    assert.ok((await wire.exec("SELECT n FROM h.bare AS OF '1 year ago';")).includes('E 72000'));
+    for (const time of ['1 year ago', '2001-01-01 America/Chicago', '2001-01-01 12:00 America/Santiago']) {
+      assert.ok((await wire.exec(`SELECT n FROM h.bare AS OF '${time}';`)).includes('E 72000'), time);
+      await wire.exec('ROLLBACK');
+    }
     wire.close();
   });
 
