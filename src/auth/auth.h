@@ -282,9 +282,11 @@ enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice
 /* Hashes a password with bcrypt and a random salt, adds a SCRAM verifier, and writes the result to `ret` as a C string.
  * Returns KL_E_INVALID_INPUT if the cost is out of range, or if the password exceeds 72 bytes or contains a NUL. */
 enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[KL_PASSWORD_HASH_MAX], struct kl_err *err);
-/* Returns true if the password matches the hash, comparing in constant time. For an empty or malformed hash, runs
- * bcrypt with cost_if_no_hash and then returns false, so that timing does not reveal whether the account has a
- * password. */
+/* Returns the first 72 bytes of a password, which are all that bcrypt reads. */
+struct kl_slice kl_password_significant(struct kl_slice password);
+/* Returns true if those bytes of the password match the hash, comparing in constant time. For an empty or malformed
+ * hash, runs bcrypt with cost_if_no_hash and then returns false, so that timing does not reveal whether the account has
+ * a password. */
 bool kl_password_verify(struct kl_slice hash, struct kl_slice password, int cost_if_no_hash);
 
 /* ---- SCRAM-SHA-256 (scram.c; any thread) ---- */

@@ -1,8 +1,9 @@
 /* Password policy, bcrypt hashing, and verification whose duration reveals nothing about the account. The functions may
  * be called from any thread and are deliberately slow.
  *
- * bcrypt reads at most 72 bytes and stops at a NUL. Passwords that are longer or contain a NUL are rejected rather than
- * truncated, because two different passwords would otherwise match the same hash. */
+ * bcrypt reads at most 72 bytes and stops at a NUL. New passwords that are longer or contain a NUL are rejected,
+ * because two different passwords would otherwise match the same hash. An imported hash may come from a system that
+ * accepted longer ones, so a login ignores the remaining bytes, as that system did. */
 #include "auth/imported_hash.h"
 #include "auth/internal.h"
 #include <crypt.h>
@@ -44,6 +45,10 @@ static bool is_complex(struct kl_slice password) {
 
 static bool fits_bcrypt(struct kl_slice password) {
     return password.len <= BCRYPT_BYTES_MAX && !(password.len && memchr(password.ptr, 0, password.len));
+}
+
+struct kl_slice kl_password_significant(struct kl_slice password) {
+    return kl_slice_head(password, BCRYPT_BYTES_MAX);
 }
 
 enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice password, struct kl_err *err) {
@@ -191,6 +196,7 @@ static void imitate_verification(int cost) {
 
 bool kl_password_verify(struct kl_slice hash, struct kl_slice password, int cost_if_no_hash) {
     const int full_cost = KL_MIN(KL_MAX(cost_if_no_hash, BCRYPT_COST_MIN), BCRYPT_COST_MAX);
+    password = kl_password_significant(password);
     hash = kl_scram_of(hash, &(struct kl_scram){0}) ? kl_slice_head(hash, BCRYPT_HASH_LEN) : hash;
     if (!kl_password_is_bcrypt_hash(hash) || !fits_bcrypt(password)) {
         imitate_verification(full_cost);

@@ -397,7 +397,8 @@ static enum kl_rc check_login(struct op_run *r) {
     rc = verify_login(r, exists ? u->password_hash : KL_SLICE_NONE, &err);
     if (rc == KL_OK && !kl_scram_of(u->password_hash, &(struct kl_scram){0})) {
         /* The hash was imported. This also gives a suspended account's failure the time of the configured cost. */
-        rc = kl_password_hash(r->engine->options.passwords.bcrypt_cost, op->password, r->hash, &op->err);
+        const struct kl_slice password = kl_password_significant(op->password);
+        rc = kl_password_hash(r->engine->options.passwords.bcrypt_cost, password, r->hash, &op->err);
         if (rc != KL_OK) {
             return internal_error(op, rc);
         }

@@ -5,6 +5,7 @@
  *     all other names                 SCRAM; a name without a verifier gets a mock verifier that never matches
  *
  * Cleartext authentication is requested only over TLS or the loopback interface. */
+#include "auth/agent.h"
 #include "auth/claims.h"
 #include "base/json.h"
 #include "cluster/sharding/sharding.h"
@@ -311,12 +312,18 @@ static void log_in_with_token(struct kl_net__pg_login *in) {
     }
 }
 
-/* A password longer than 72 bytes is treated as a token: bcrypt limits passwords to that length, and every JWT is
- * longer. */
+/* Returns true for an agent's token or a JWT. Both are longer than a new password can be, but an imported one can. */
+static bool has_token_form(struct kl_slice password) {
+    bool is_long = kl_password_significant(password).len < password.len;
+    bool is_jwt = kl_slice_starts_with(password, KL_S("e")) && memchr(password.ptr, '.', password.len) != NULL &&
+                  memchr(password.ptr, ' ', password.len) == NULL;
+    return is_long && (is_jwt || kl_slice_starts_with(password, KL_S(KL_AGENT_PREFIX)));
+}
+
 void kl_net__pg_log_in(void *ctx, const struct kl_pgwire_login *l) {
     struct kl_net__pg *c = ctx;
     struct kl_net__pg_login *in = c->logging_in;
-    bool is_token = l->password.len > 72 || kl_net__is_root_token(c->loop->net, l->password);
+    bool is_token = has_token_form(l->password) || kl_net__is_root_token(c->loop->net, l->password);
     struct kl_err err;
     in->credentials = *l;
     kl_net__loop_hold(c->loop);

@@ -44,6 +44,16 @@ for (const [name, start] of Object.entries(deployments)) {
   });
 }
 
+test('an imported password of more than 72 bytes works, also after its hash is replaced', async () => {
+  const long = 'correct horse '.repeat(6);
+  await server.root().ok(`CREATE USER long PASSWORD HASH '${await hashOf(long.slice(0, 72))}'`);
+  for (const password of [long, long, long.slice(0, 72)]) {
+    await authOk(server, 'login', { user: 'long', password });
+  }
+  assert.equal((await callAuth(server, 'login', { user: 'long', password: `x${long}` })).http, 401);
+  await assert.rejects(server.root().ok(`ALTER USER long PASSWORD '${long}'`), /too long/);
+});
+
 test('a hash ends sessions, and makes the address unproved unless the statement says otherwise', async () => {
   const [root, hash] = [server.root(), await hashOf(newPassword)];
   await root.ok(`CREATE USER bo PASSWORD '${password}' EMAIL 'bo@example.org'`);

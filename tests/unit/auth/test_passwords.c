@@ -69,8 +69,8 @@ static void hash_and_verify(void **state) {
     assert_false(kl_password_verify(kl_slice_str(hash), kl_slice(p71, 72), 4)); /* the 72nd byte is significant */
     char p73[73];
     memset(p73, 'x', 73);
-    /* a longer password is not truncated to 72 bytes */
-    assert_false(kl_password_verify(kl_slice_str(hash), kl_slice(p73, 73), 4));
+    /* a login ignores the 73rd byte, but a new password cannot have one */
+    assert_true(kl_password_verify(kl_slice_str(hash), kl_slice(p73, 73), 4));
     assert_int_equal(kl_password_hash(4, kl_slice(p73, 73), hash, &world.err), KL_E_INVALID_INPUT);
     assert_int_equal(kl_password_hash(4, kl_slice("a\0b", 3), hash, &world.err), KL_E_INVALID_INPUT);
     assert_int_equal(kl_password_hash(3, KL_S("x"), hash, &world.err), KL_E_INVALID_INPUT);
