@@ -255,27 +255,77 @@ enum kl_rc kl_func__convert_to(KL_FUNC_ARGS) {
 
 /* ---- single bytes and substrings ---- */
 
-static enum kl_rc check_index(const struct kl_val *v, int64_t i, struct kl_err *err) {
-    if (i < 0 || i >= (int64_t)v->len) {
+static enum kl_rc check_index(int64_t i, int64_t count, struct kl_err *err) {
+    if (i < 0 || i >= count) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_ARRAY_SUBSCRIPT_ERROR, "index %lld out of valid range, 0..%lld",
-            (long long)i, (long long)v->len - 1);
+            (long long)i, (long long)count - 1);
     }
     return KL_OK;
 }
 
 enum kl_rc kl_func__get_byte(KL_FUNC_ARGS) {
-    KL_TRY(check_index(&args[0], args[1].i, err));
+    KL_TRY(check_index(args[1].i, args[0].len, err));
     *ret = kl_val_int(KL_T_INT, (unsigned char)args[0].s[args[1].i]);
     return KL_OK;
 }
 
 enum kl_rc kl_func__set_byte(KL_FUNC_ARGS) {
     char *p;
-    KL_TRY(check_index(&args[0], args[1].i, err));
+    KL_TRY(check_index(args[1].i, args[0].len, err));
     KL_TRY(kl_expr__alloc_text(ev, args[0].len, &p, err));
     memcpy(p, args[0].s, args[0].len);
     p[args[1].i] = (char)args[2].i;
     *ret = kl_val_str(KL_T_BYTES, kl_slice(p, args[0].len));
+    return KL_OK;
+}
+
+enum kl_rc kl_func__get_bit(KL_FUNC_ARGS) {
+    KL_TRY(check_index(args[1].i, (int64_t)args[0].len * 8, err));
+    unsigned char byte = (unsigned char)args[0].s[args[1].i / 8];
+    *ret = kl_val_int(KL_T_INT, (byte >> args[1].i % 8) & 1);
+    return KL_OK;
+}
+
+enum kl_rc kl_func__set_bit(KL_FUNC_ARGS) {
+    char *p;
+    const int64_t at = args[1].i, bit = args[2].i;
+    KL_TRY(check_index(at, (int64_t)args[0].len * 8, err));
+    if (bit != 0 && bit != 1) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "new bit must be 0 or 1");
+    }
+    KL_TRY(kl_expr__alloc_text(ev, args[0].len, &p, err));
+    memcpy(p, args[0].s, args[0].len);
+    p[at / 8] = (char)((p[at / 8] & ~(1 << at % 8)) | bit << at % 8);
+    *ret = kl_val_str(KL_T_BYTES, kl_slice(p, args[0].len));
+    return KL_OK;
+}
+
+enum kl_rc kl_func__bit_count(KL_FUNC_ARGS) {
+    int64_t count = 0;
+    for (size_t i = 0; i < args[0].len; i++) {
+        count += __builtin_popcount((unsigned char)args[0].s[i]);
+    }
+    *ret = kl_val_int(KL_T_BIGINT, count);
+    return KL_OK;
+}
+
+/* Returns the `size` lowest bytes of an integer in network byte order. */
+static enum kl_rc send_integer(struct kl_eval *ev, int64_t value, size_t size, struct kl_val *ret, struct kl_err *err) {
+    char *p;
+    KL_TRY(kl_expr__alloc_text(ev, size, &p, err));
+    for (size_t i = 0; i < size; i++) {
+        p[size - 1 - i] = (char)((uint64_t)value >> 8 * i);
+    }
+    *ret = kl_val_str(KL_T_BYTES, kl_slice(p, size));
+    return KL_OK;
+}
+
+enum kl_rc kl_func__int2send(KL_FUNC_ARGS) { return send_integer(ev, args[0].i, 2, ret, err); }
+enum kl_rc kl_func__int4send(KL_FUNC_ARGS) { return send_integer(ev, args[0].i, 4, ret, err); }
+enum kl_rc kl_func__int8send(KL_FUNC_ARGS) { return send_integer(ev, args[0].i, 8, ret, err); }
+
+enum kl_rc kl_func__uuid_send(KL_FUNC_ARGS) {
+    *ret = kl_val_str(KL_T_BYTES, kl_val_slice(&args[0]));
     return KL_OK;
 }
 

@@ -204,9 +204,17 @@ enum kl_rc kl_func__bit_length(KL_FUNC_ARGS) {
     return args[0].len <= INT32_MAX / 8 ? KL_OK : kl_expr__out_of_range(KL_T_INT, err);
 }
 
+/* Returns the size of the first `n` characters of a string, or of the first `n` bytes of a binary string. */
+static size_t prefix_size(const struct kl_val *v, int64_t n) {
+    const uint64_t count = (uint64_t)KL_MAX(n, (int64_t)0);
+    return v->type == KL_T_BYTES ? KL_MIN(count, (uint64_t)v->len) : kl_func__prefix_bytes(kl_val_slice(v), count);
+}
+
 enum kl_rc kl_func__overlay(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]), with = kl_val_slice(&args[1]);
-    int64_t from = args[2].i, count = e->n_args > 3 ? args[3].i : (int64_t)kl_utf8_len(with), end;
+    const bool is_binary = args[0].type == KL_T_BYTES;
+    const size_t length = is_binary ? with.len : kl_utf8_len(with);
+    int64_t from = args[2].i, count = e->n_args > 3 ? args[3].i : (int64_t)length, end;
     if (from <= 0) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_SUBSTRING_ERROR, "negative substring length not allowed");
     }
@@ -214,10 +222,10 @@ enum kl_rc kl_func__overlay(KL_FUNC_ARGS) {
         return kl_expr__out_of_range(KL_T_INT, err);
     }
     struct kl_buf out = kl_func__buf(ev);
-    kl_buf_append(&out, s.ptr, kl_func__prefix_bytes(s, (uint64_t)(from - 1)));
+    kl_buf_append(&out, s.ptr, prefix_size(&args[0], from - 1));
     kl_buf_slice(&out, with);
-    kl_buf_slice(&out, kl_slice_from(s, kl_func__prefix_bytes(s, (uint64_t)KL_MAX(end - 1, 0))));
-    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
+    kl_buf_slice(&out, kl_slice_from(s, prefix_size(&args[0], end - 1)));
+    return kl_func__return_buf(ev, &out, is_binary ? KL_T_BYTES : KL_T_TEXT, ret, err);
 }
 
 enum kl_rc kl_func__num_nonnulls(KL_FUNC_ARGS) {
