@@ -10,8 +10,10 @@
 #include "sql/plan/fingerprint_cache.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
+
 #include "sql/stmt.h"
 #include "types/pg_type.h"
+#include <math.h>
 
 /* ---- inferring types ---- */
 
@@ -143,6 +145,20 @@ static enum kl_rc convert_scalar(const struct kl_typing *t, struct kl_inferred t
     return KL_OK;
 }
 
+/* Converts a number that is not the value of a column to a timestamp, as microseconds. A small one is probably in
+ * seconds or milliseconds, and would silently compare as a time in the early 1970s. */
+static enum kl_rc convert_microseconds(const struct kl_typing *t, struct kl_type to, struct kl_val *v) {
+    struct kl_val number = *v;
+    if (try_cast(t, KL_TYPE(DOUBLE), KL_CAST_ASSIGN, &number) && fabs(number.d) >= 1 && fabs(number.d) <= 1e14) {
+        kl_fail_state(t->err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE,
+            "parameter is too small for a timestamp in microseconds");
+        kl_err_hint(t->err, "Send the time as an ISO 8601 string, or multiply milliseconds by 1000.");
+        return KL_E_EXEC;
+    }
+    try_cast(t, to, KL_CAST_ASSIGN, v);
+    return KL_OK;
+}
+
 /* Converts a JSON value to the type of its parameter. */
 static enum kl_rc convert(struct kl_typing *t, struct kl_inferred to, struct kl_val *v) {
     const bool is_scalar = kl_type_is_number(v->type) || v->type == KL_T_BOOLEAN;
@@ -175,7 +191,12 @@ static enum kl_rc convert(struct kl_typing *t, struct kl_inferred to, struct kl_
         return convert_scalar(t, to, v);
     }
 
-    /* The other conversions, such as from microseconds to a timestamp, apply only to the value of a column. */
+    const bool is_timestamp = to.type.id == KL_T_TIMESTAMP || to.type.id == KL_T_DATETIME;
+    if (is_timestamp && kl_type_is_number(v->type) && !to.is_assigned) {
+        return convert_microseconds(t, to.type, v);
+    }
+
+    /* The other conversions, such as from days to a date, apply only to the value of a column. */
     const bool is_encoded = v->type == KL_T_JSON && (to.type.id == KL_T_BYTES || kl_type_is_vector(to.type.id));
     if (to.is_assigned || is_encoded) {
         try_cast(t, to.type, KL_CAST_ASSIGN, v);

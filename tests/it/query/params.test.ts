@@ -189,5 +189,19 @@ for (const executors of ['auto', 'duckdb']) {
       assert.equal(reply.http, 400);
       assert.match(reply.error!.message, /\$2/);
     });
+
+    test('a time that the server has returned can be compared, but one in milliseconds is rejected', async () => {
+      await root.ok('DELETE FROM pa.t WHERE true');
+      await root.ok('INSERT INTO pa.t (id, ts, dt) VALUES (1, $1, $2)', [us + 1, us + 1]);
+      const conditions = ['# = $1', '$1 >= #', '# BETWEEN $1 AND $1', '# IN ($1, now())', '# = $1::timestamptz'];
+      for (const where of ['ts', 'dt'].flatMap((column) => conditions.map((one) => one.replace('#', column)))) {
+        const count = async (value: number) => (await root.rows(`SELECT id FROM pa.t WHERE ${where}`, [value])).length;
+        assert.deepEqual([await count(us + 1), await count(us), await count(0)], [1, 0, 0], where);
+        for (const value of [us / 1000, us / 1e6 + 0.5, 1, -1e14]) {
+          const { error } = await root.sql(`SELECT id FROM pa.t WHERE ${where}`, [value]);
+          assert.match(error!.message, /too small for a timestamp in microseconds/, `${where} ${value}`);
+        }
+      }
+    });
   });
 }
