@@ -54,8 +54,8 @@ static enum kl_rc run_kind(struct kl_engine *e, struct kl__job *job, struct kl_e
     return strcmp(subject, "fail") == 0 ? kl_fail(err, KL_E_INTERNAL, "test failure") : KL_OK;
 }
 
-static const struct kl__job_kind kind = {"test", "TE", 0, true, run_kind, NULL};
-static const struct kl__job_kind single = {"single", "SI", 1, false, run_kind, NULL};
+static const struct kl__job_kind kind = {"test", "TE", 0, true, run_kind, NULL, false};
+static const struct kl__job_kind single = {"single", "SI", 1, false, run_kind, NULL, false};
 static const struct kl__job_kind for_users = {"for_users", "FU", 0, false, run_kind, .is_for_users = true};
 
 static void start(void) {
