@@ -42,6 +42,7 @@ static kl__ddl_op *operation_of(enum kl_plan_kind k) {
     case KL_PLAN_DROP_FUNCTION:
         return kl__ddl_change_function;
     case KL_PLAN_CREATE_TRIGGER:
+    case KL_PLAN_ALTER_TRIGGER:
     case KL_PLAN_DROP_TRIGGER:
         return kl__ddl_change_trigger;
     case KL_PLAN_GRANT:

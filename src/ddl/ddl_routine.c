@@ -140,6 +140,29 @@ static enum kl_rc check_missing_call(void *ctx, struct kl_slice ns, struct kl_sl
     return kl_sql__reject_supabase_call(ns, name, m->err);
 }
 
+static enum kl_rc fail_duplicate_trigger(const struct kl_table *t, const char *name, struct kl_err *err) {
+    return kl_fail(err, KL_E_EXISTS, "trigger \"%s\" for relation \"%s\" already exists", name, t->name);
+}
+
+/* Replaces a trigger with a copy that has another name, which also determines its position in the firing order. */
+static enum kl_rc rename_trigger(struct kl__ddl *d, const struct kl_trigger *old, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    const struct kl_table *t = p->table;
+    struct kl_trigger renamed = *old;
+    renamed.name = p->routine->new_trigger_name;
+    const struct kl_trigger *other = kl_table_trigger(t, renamed.name);
+    if (other != NULL && other != old) {
+        return fail_duplicate_trigger(t, renamed.name, err);
+    }
+
+    uint32_t version;
+    const struct kl_alter alter = {.op = KL_ALTER_TRIGGER, .column = kl_slice_str(old->name), .trigger = &renamed};
+    KL_TRY(kl_cat_alter_table(
+        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), &alter, kl__ddl_now_us(d->run->engine), &version, err));
+    kl__ddl_set_message(d, "Trigger %s renamed successfully", old->name);
+    return kl__ddl_audit(d, renamed.name);
+}
+
 enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     const struct kl_cat *cat = kl__writer_current()->cat;
@@ -169,8 +192,7 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
                 "function %s must return type trigger", function->name);
         }
         if (exists && !p->replace) {
-            return kl_fail(
-                err, KL_E_EXISTS, "trigger \"%s\" for relation \"%s\" already exists", trigger->name, t->name);
+            return fail_duplicate_trigger(t, trigger->name, err);
         }
         if (function != NULL) {
             KL_TRY(kl_function_each_missing_call(cat, trigger->function.ns, function, check_missing_call, &missing));
@@ -178,6 +200,8 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
         alter.trigger = trigger;
     } else if (!exists) {
         return kl_fail(err, KL_E_NOT_FOUND, "trigger \"%s\" for table \"%s\" does not exist", trigger->name, t->name);
+    } else if (p->kind == KL_PLAN_ALTER_TRIGGER) {
+        return rename_trigger(d, kl_table_trigger(t, trigger->name), err);
     }
     uint32_t version;
     KL_TRY(kl_cat_alter_table(

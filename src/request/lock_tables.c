@@ -255,6 +255,7 @@ static enum kl_rc lock_for_ddl(struct kl__run *r, const struct kl_plan *p) {
     case KL_PLAN_DROP_SEQUENCE:
     case KL_PLAN_DROP_INDEX:
     case KL_PLAN_CREATE_TRIGGER:
+    case KL_PLAN_ALTER_TRIGGER:
     case KL_PLAN_DROP_TRIGGER:
         KL_TRY(lock_definition(r, p->table, KL_LOCK_EXCLUSIVE));
         break;

@@ -118,6 +118,7 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
     case KL_PLAN_ALTER_FUNCTION:
     case KL_PLAN_DROP_FUNCTION:
     case KL_PLAN_CREATE_TRIGGER:
+    case KL_PLAN_ALTER_TRIGGER:
     case KL_PLAN_DROP_TRIGGER:
     case KL_PLAN_CREATE_CONNECTOR:
     case KL_PLAN_ALTER_CONNECTOR:

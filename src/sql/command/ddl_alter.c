@@ -1,4 +1,4 @@
-/* Parses ALTER TABLE and ALTER VIEW .. RENAME TO. A plan has one action. If the statement has several, compound.c has
+/* Parses ALTER TABLE and ALTER VIEW. A plan has one action. If the statement has several, compound.c has
  * listed them, and ctx->action selects one.
  *
  * The catalog repeats the name checks against the latest schema when it applies the change. IF EXISTS and IF NOT EXISTS
@@ -790,6 +790,11 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
         seek(p, p->ctx->action->action);
     }
     struct kl_parser ahead = *p;
+    if (t->type == KL_TABLE_VIEW && kl_sql__take(&ahead, "set") && ahead.tok.punct == '(') {
+        kl_sql__advance(p);
+        return kl_sql__set_view_options(p, t);
+    }
+    ahead = *p;
     if (t->type == KL_TABLE_VIEW && (kl_sql__take(&ahead, "rename to") || kl_sql__take(&ahead, "owner to"))) {
         KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
     } else {

@@ -643,6 +643,16 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
     return kl_sql__check_new_trigger(p);
 }
 
+enum kl_rc kl_sql__parse_alter_trigger(struct kl_parser *p) {
+    KL_TRY(begin_definition(p, KL_PLAN_ALTER_TRIGGER));
+    KL_TRY(take_name(p, &p->plan->routine->trigger.name));
+    KL_TRY(take_trigger_table(p));
+    KL_TRY(kl_sql__need(p, "rename"));
+    KL_TRY(kl_sql__need(p, "to"));
+    KL_TRY(take_name(p, &p->plan->routine->new_trigger_name));
+    return kl_sql__need_end(p);
+}
+
 enum kl_rc kl_sql__parse_drop_trigger(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_DROP_TRIGGER));
     p->plan->if_exists = kl_sql__take(p, "if exists");

@@ -2,20 +2,17 @@
  * queried, and it runs with the privileges and rows of the querying user. The query is bound here to check that it is
  * currently valid. */
 #include "sql/bind/search_path.h"
+#include "sql/bind/stored_text.h"
 #include "sql/command/check_roles.h"
 #include "sql/command/import_script.h"
 #include "sql/command/parse.h"
 #include "sql/depend/depend.h"
 #include "sql/depend/session_text.h"
 
-/* Consumes an optional WITH (security_invoker = true), which has no effect because views always run as their caller.
+/* Consumes (security_invoker = true), which has no effect because views always run as their caller.
  * Rejects any other option. */
 static enum kl_rc take_options(struct kl_parser *p) {
-    if (!kl_sql__at_word(p, "with")) {
-        return KL_OK;
-    }
     int at = kl_sql__here(p);
-    kl_sql__advance(p);
     KL_TRY(kl_sql__need_punct(p, '('));
     bool invoker = kl_sql__take_identifier(p, "security_invoker");
     if (invoker && kl_sql__take_op(p, "=")) {
@@ -24,8 +21,7 @@ static enum kl_rc take_options(struct kl_parser *p) {
         kl_sql__advance(p);
     }
     if (!invoker || p->tok.punct != ')') {
-        return kl_fail_at(
-            p->err, KL_E_UNSUPPORTED, at, "the only supported view option is WITH (security_invoker = true)");
+        return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "the only supported view option is security_invoker = true");
     }
     return kl_sql__need_punct(p, ')');
 }
@@ -141,8 +137,10 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     if (p->tok.punct == '(') {
         KL_TRY(kl_sql__take_name_list(p));
     }
-    bool is_invoker = kl_sql__at_word(p, "with");
-    KL_TRY(take_options(p));
+    bool is_invoker = kl_sql__take(p, "with");
+    if (is_invoker) {
+        KL_TRY(take_options(p));
+    }
     KL_TRY(kl_sql__need(p, "as"));
     KL_TRY(check_name(p, &name));
     KL_TRY(take_view_query(p, &text));
@@ -156,6 +154,18 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     KL_TRY(follow_temporary(at_name, def, &name));
     KL_TRY(keep_meaning(p, def, is_invoker));
     return kl_sql__table_label(p, &name, &p->plan->name);
+}
+
+enum kl_rc kl_sql__set_view_options(struct kl_parser *p, const struct kl_table *view) {
+    KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
+    KL_TRY(take_options(p));
+    if (kl_sql__find_comment(kl_slice_str(view->view_sql), KL_PRIVATE_COMMENT) != NULL) {
+        kl_fail(p->err, KL_E_UNSUPPORTED, "view %s was imported with its owner's rights", view->qualified.ptr);
+        kl_err_hint(p->err, "Replace the view without the comment " KL_PRIVATE_COMMENT ".");
+        return KL_E_UNSUPPORTED;
+    }
+    kl_sql__plan_no_op(p, "ALTER VIEW", "every view already runs with its caller's rights");
+    return kl_sql__need_end(p);
 }
 
 enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p) {

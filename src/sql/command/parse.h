@@ -109,7 +109,7 @@ enum kl_rc kl_sql__parse_create_table(
     struct kl_parser *p, enum kl_table_type prefix /* 0 if no table type was written */);
 /* Parses CREATE TEMPORARY TABLE, which requires a connection over PostgreSQL's protocol. */
 enum kl_rc kl_sql__parse_create_temporary(struct kl_parser *p);
-/* Parses one action of ALTER TABLE, or ALTER VIEW .. RENAME TO. */
+/* Parses one action of ALTER TABLE, or of ALTER VIEW. */
 enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p);
 /* Parses DROP TABLE with a single table. */
 enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p);
@@ -185,6 +185,8 @@ enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_index(struct kl_parser *p);
 /* Parses CREATE [OR REPLACE] [TEMPORARY] VIEW and binds the view's query. */
 enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary);
+/* Parses the options after ALTER VIEW .. SET, which can only confirm that the view runs as its caller. */
+enum kl_rc kl_sql__set_view_options(struct kl_parser *p, const struct kl_table *view);
 /* Parses DROP VIEW with a single view. */
 enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p);
 /* Parses CREATE STORAGE. */
@@ -250,6 +252,8 @@ enum kl_rc kl_sql__parse_drop_function(struct kl_parser *p);
 enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p);
 /* Consumes ALL, USER or the name that follows ALTER TABLE .. ENABLE TRIGGER or DISABLE TRIGGER. */
 enum kl_rc kl_sql__take_trigger_target(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a);
+/* Parses ALTER TRIGGER .. RENAME TO. */
+enum kl_rc kl_sql__parse_alter_trigger(struct kl_parser *p);
 /* Parses DROP TRIGGER. */
 enum kl_rc kl_sql__parse_drop_trigger(struct kl_parser *p);
 /* Parses CREATE TOPIC. */

@@ -263,6 +263,7 @@ struct kl_plan_routine {
     const char *old_definition;  /* for ALTER, the definition from which function.definition was derived */
     enum kl_routine_kind kind;
     struct kl_trigger trigger;
+    const char *new_trigger_name; /* the target of ALTER TRIGGER .. RENAME TO */
 };
 
 #endif

@@ -299,6 +299,9 @@ const PROBES: Record<string, Probe[]> = {
     sql('REVOKE', 'REVOKE EXECUTE ON FUNCTION app.{n} FROM PUBLIC', routine),
     sql('DROP_FUNCTION', 'DROP FUNCTION app.{n}', routine),
     sql('CREATE_TRIGGER', 'CREATE TRIGGER {n} BEFORE INSERT ON app.wide FOR ROW EXECUTE FUNCTION app.{n}()', routine),
+    sql('ALTER_TRIGGER', 'ALTER TRIGGER {n} ON app.wide RENAME TO {n}_renamed', {
+      setup: `${routine.setup}; CREATE TRIGGER {n} BEFORE INSERT ON app.wide FOR ROW EXECUTE FUNCTION app.{n}()`,
+    }),
     sql('DROP_TRIGGER', 'DROP TRIGGER IF EXISTS {n} ON app.wide'),
   ],
   'Drop tables and views; manage namespaces, topics and connectors': [
