@@ -2,20 +2,27 @@
 import { readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { build, type Plugin } from 'esbuild';
+import { build, type Plugin, transform } from 'esbuild';
 
 // Replaces `import.meta` paths with those of the source file instead of the bundle, because programs find their data
-// files relative to their source.
+// files relative to their source. A string that contains those words stays as it is.
 const sourceLocations: Plugin = {
   name: 'source-locations',
   setup(bundler) {
     bundler.onLoad({ filter: /\.tsx?$/ }, async ({ path }) => {
+      const source = await readFile(path, 'utf8');
+      if (!source.includes('import.meta')) {
+        return undefined;
+      }
       const meta = { url: pathToFileURL(path).href, dirname: dirname(path), filename: path };
-      const contents = (await readFile(path, 'utf8')).replace(
-        /\bimport\.meta\.(url|dirname|filename)\b/g,
-        (_, key: keyof typeof meta) => JSON.stringify(meta[key]),
-      );
-      return { contents, loader: path.endsWith('x') ? 'tsx' : 'ts' };
+      const { code } = await transform(source, {
+        loader: path.endsWith('x') ? 'tsx' : 'ts',
+        jsx: 'preserve',
+        sourcefile: path,
+        sourcemap: 'inline',
+        define: Object.fromEntries(Object.entries(meta).map(([key, to]) => [`import.meta.${key}`, JSON.stringify(to)])),
+      });
+      return { contents: code, loader: 'jsx' };
     });
   },
 };
