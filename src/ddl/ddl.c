@@ -1,5 +1,6 @@
 /* Dispatches DDL statements, and statements that start background work, to their implementations. Some statements
  * prepare their change in the query pool first. */
+#include "catalog/index.h"
 #include "ddl/ddl_connector.h"
 #include "ddl/ddl_internal.h"
 #include "ddl/foreign_rows.h"
@@ -183,17 +184,41 @@ static bool is_validated_at_commit(struct kl_engine *e, const struct kl_plan *p)
     return !adds_unvalidated_constraint(p->alter) || !kl__table_spans_groups(e, p->table);
 }
 
-/* Returns true if the statement will have an index built in other groups. With IF NOT EXISTS, it may do nothing. */
-static bool indexes_other_groups(struct kl_engine *e, const struct kl_plan *p) {
-    return p->kind == KL_PLAN_CREATE_INDEX && !p->if_not_exists && kl__table_spans_groups(e, p->table);
+/* Returns true if a transaction itself writes the entries of the statement's index; see kl__ddl_build_in_transaction.
+ * The index is ready at the commit, so it would lack concurrent writes, and the rows of other groups. */
+static bool builds_index_before_commit(const struct kl_plan *p) {
+    if (p->kind != KL_PLAN_CREATE_INDEX) {
+        return false;
+    }
+    const struct kl_index_def *x = p->index;
+    bool is_computed = x->declared != NULL && x->declared->predicate != NULL;
+    for (size_t i = 0; i < x->n_cols; i++) {
+        is_computed |= x->cols[i].len == 0;
+    }
+    return x->unique || (x->method == KL_INDEX_BTREE && is_computed);
+}
+
+/* Returns true if the statement will have an index built in other groups. */
+static bool indexes_other_groups(const struct kl__run *r, const struct kl_plan *p) {
+    if (p->kind != KL_PLAN_CREATE_INDEX || !kl__table_spans_groups(r->engine, p->table)) {
+        return false;
+    }
+    kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
+    struct kl_table *owner;
+    return !p->if_not_exists || kl_cat_index(cat, kl_slice_str(p->table->ns), p->index->name, &owner) == NULL;
 }
 
 /* Returns true if a statement of a transaction is known to need the other groups, now or at the commit. */
-static bool needs_other_groups(struct kl_engine *e, const struct kl_plan *p) {
-    if (is_validated_at_commit(e, p) || kl__backfill_concerns(p)) {
-        return p->table != NULL && kl__table_spans_groups(e, p->table);
+static bool needs_other_groups(const struct kl__ddl *d) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    struct kl_engine *e = d->run->engine;
+    if (kl__ddl_constrains_domain(p)) {
+        return kl__ddl_domain_spans_groups(d);
     }
-    return indexes_other_groups(e, p);
+    if (is_validated_at_commit(e, p) || kl__backfill_concerns(p)) {
+        return p->table != NULL ? kl__table_spans_groups(e, p->table) : kl__has_other_groups(e);
+    }
+    return indexes_other_groups(d->run, p);
 }
 
 /* Runs a statement in the open transaction. If the statement depends on existing rows, first starts recording
@@ -202,7 +227,7 @@ static enum kl_rc run_locked(struct kl__ddl *d) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl__workspace *ws = d->run->open->ws;
     bind_later_pieces(d);
-    bool forbids_writes = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
+    bool forbids_writes = kl__ddl_alters_each_row(p) || builds_index_before_commit(p);
     bool checks_rows = forbids_writes || is_validated_at_commit(d->run->engine, p);
     KL_TRY(kl__ddl_check_foreign_rows(d->run, d->stmt, d->run->err));
     KL_TRY(kl__backfill_check_migration(d->run, d->stmt, d->run->err));
@@ -271,7 +296,7 @@ static void run_in_transaction(struct kl__ddl *d) {
 /* Waits for the groups that the statement needs before it takes a lock, for which their users would wait too. */
 static void start_in_transaction(struct kl__ddl *d) {
     struct kl__run *r = d->run;
-    bool needs_groups = !kl__lock_is_waiting(r->ctx.locker) && needs_other_groups(r->engine, d->stmt->bound.plan);
+    bool needs_groups = !kl__lock_is_waiting(r->ctx.locker) && needs_other_groups(d);
     enum kl_rc rc = needs_groups ? kl__await_groups_for_rows(r, r->err) : KL_OK;
     if (rc == KL_OK) {
         run_in_transaction(d);
@@ -365,7 +390,7 @@ static void start_alone(struct kl__ddl *d) {
 /* Makes the checks that may block, and then starts a statement outside a transaction. */
 static void start_after_checks(struct kl__ddl *d) {
     struct kl__run *r = d->run;
-    enum kl_rc rc = indexes_other_groups(r->engine, d->stmt->bound.plan) ? kl__await_groups_for_rows(r, r->err) : KL_OK;
+    enum kl_rc rc = indexes_other_groups(r, d->stmt->bound.plan) ? kl__await_groups_for_rows(r, r->err) : KL_OK;
     if (rc == KL_OK) {
         rc = kl__ddl_check_foreign_rows(r, d->stmt, r->err);
     }
@@ -384,7 +409,7 @@ void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
     place_temporary(r, s);
     if (r->open != NULL) {
         kl__ddl_to_pool(d, start_in_transaction);
-    } else if (kl__ddl_may_affect_foreign_rows(s) || indexes_other_groups(r->engine, s->bound.plan)) {
+    } else if (kl__ddl_may_affect_foreign_rows(s) || indexes_other_groups(r, s->bound.plan)) {
         kl__ddl_to_pool(d, start_after_checks);
     } else {
         start_alone(d);

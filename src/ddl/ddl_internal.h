@@ -28,6 +28,8 @@ kl__ddl_op kl__ddl_change_type;
 /* Starts recording the concurrent writes to the tables that use the domain of ALTER DOMAIN, so that the commit
  * validates them. */
 enum kl_rc kl__ddl_watch_domain(struct kl__ddl *d, struct kl__workspace *ws, struct kl_err *err);
+/* Returns true if other Raft groups may have rows with a column of the statement's domain. */
+bool kl__ddl_domain_spans_groups(const struct kl__ddl *d);
 /* Checks the rows that the transaction sees against the constraint that ALTER DOMAIN adds. */
 enum kl_rc kl__ddl_check_domain(struct kl__ddl *d, struct kl_err *err);
 

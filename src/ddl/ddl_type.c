@@ -2,10 +2,24 @@
  * can only be added or renamed. */
 #include "catalog/domain.h"
 #include "ddl/ddl_internal.h"
+#include "request/lock_tables.h"
 #include "txn/internal.h"
 
 bool kl__ddl_constrains_domain(const struct kl_plan *p) {
     return p->kind == KL_PLAN_ALTER_TYPE && p->type_change->added != NULL;
+}
+
+bool kl__ddl_domain_spans_groups(const struct kl__ddl *d) {
+    const struct kl_type_change *x = d->stmt->bound.plan->type_change;
+    kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(d->run));
+    const struct kl_user_type *type = kl_cat_user_type(cat, x->ns, x->name);
+    for (size_t i = 0; type != NULL && i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (kl_table_col_of_type(t, type) >= 0 && kl__table_spans_groups(d->run->engine, t)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 enum kl_rc kl__ddl_watch_domain(struct kl__ddl *d, struct kl__workspace *ws, struct kl_err *err) {

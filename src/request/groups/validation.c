@@ -46,14 +46,16 @@ enum kl_rc kl__run_task(struct kl__run *r, const struct kl__task_kind *kind, str
     return rc;
 }
 
-enum kl_rc kl__await_groups_for_rows(struct kl__run *r, struct kl_err *err) {
-    if (!kl__locks_block_writers(r->ctx.locker)) {
-        return kl__task_await_groups(r->engine, &r->ctx.until, err);
-    }
+static enum kl_rc check_groups_timely(struct kl_engine *e, struct kl_err *err) {
     for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
-        KL_TRY(kl__group_is_active(r->engine, group) ? kl__group_check_timely(r->engine, group, err) : KL_OK);
+        KL_TRY(kl__group_is_active(e, group) ? kl__group_check_timely(e, group, err) : KL_OK);
     }
     return KL_OK;
+}
+
+enum kl_rc kl__await_groups_for_rows(struct kl__run *r, struct kl_err *err) {
+    return kl__locks_block_writers(r->ctx.locker) ? check_groups_timely(r->engine, err)
+                                                  : kl__task_await_groups(r->engine, &r->ctx.until, err);
 }
 
 enum kl_rc kl__check_no_lost_rows(struct kl_engine *e, const struct kl_table *t, struct kl_err *err) {
@@ -115,6 +117,16 @@ static enum kl_rc reserve_indexes(struct kl__cmd *c, struct kl__writer *w, struc
     return rc;
 }
 
+/* Returns true if a transaction has added an index to a USER table, which every group builds after the commit. */
+static bool adds_unbuilt_index(const struct kl_table *committed, const struct kl_table *t) {
+    for (const struct kl_index *ix = t->indexes; ix < t->indexes + t->n_indexes; ix++) {
+        if (ix->state == KL_INDEX_BUILDING && kl_table_index(committed, ix->id) == NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl__validate_commit(
     struct kl__run *r, struct kl__workspace *ws, struct kl__validation **ret, struct kl_err *err) {
     if (!kl__may_lack_shards(r->engine) || !kl__workspace_has_ddl(ws)) {
@@ -122,7 +134,11 @@ enum kl_rc kl__validate_commit(
     }
     for (struct kl_cat_diff d = {0}; kl_cat_diff(kl_catalog_base(ws->own), ws->cat, &d);) {
         const struct kl_table *t = d.new_table;
-        if (d.old_table == NULL || t == NULL || t->type != KL_TABLE_USER || !kl__workspace_watches(ws, t->id)) {
+        if (d.old_table == NULL || t == NULL || t->type != KL_TABLE_USER) {
+            continue;
+        }
+        KL_TRY(adds_unbuilt_index(d.old_table, t) ? check_groups_timely(r->engine, err) : KL_OK);
+        if (!kl__workspace_watches(ws, t->id)) {
             continue;
         }
         KL_TRY(kl__check_no_lost_rows(r->engine, t, err));
