@@ -100,6 +100,7 @@ struct kl__run {
         const char *examined; /* the text of the statement to which `only_reads` applies */
         bool only_reads;
     } probe; /* the last search for other users' rows, and for a routine's writes (migration/backfill.c) */
+    bool found_no_backfills; /* no Raft group had a record of a backfill when the request last checked */
     struct kl__backfills *committing_backfills; /* see kl__backfill_prepare_commit; in the arena, or NULL */
     struct kl_sequence_calls sequences;
     struct kl_settings settings; /* the store of a request without a connection (settings.h) */

@@ -25,6 +25,7 @@
 #include "storage/jobs/backfill_record.h"
 #include "storage/scan/scan.h"
 #include "storage/writer/locks/locks.h"
+#include "storage/writer/locks/mirror.h"
 #include "storage/writer/replicate.h"
 #include "txn/open.h"
 
@@ -711,6 +712,18 @@ static enum kl_rc reject_drop(
     return KL_E_UNSUPPORTED; /* no exception handler catches this code */
 }
 
+/* Lists the records of all groups. If there are none, the request's later statements do not query the other groups
+ * while their transaction blocks writers, who would wait for two commits of every group each time. The request itself
+ * cannot add a record there, because it cannot drop data after running a statement in another group. */
+static enum kl_rc load_records(struct kl__run *r, struct kl__backfills *list, struct kl_err *err) {
+    if (r->found_no_backfills && r->open != NULL && kl__locks_block_writers(r->ctx.locker)) {
+        return kl__backfills_load_own(r->engine, list, err);
+    }
+    KL_TRY(kl__backfills_load(r->engine, &r->ctx.until, &r->ctx.locker->group_delays, list, err));
+    r->found_no_backfills = list->n == 0;
+    return KL_OK;
+}
+
 enum kl_rc kl__backfill_check(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
     if (!kl__backfill_concerns(p)) {
         return KL_OK;
@@ -724,7 +737,7 @@ enum kl_rc kl__backfill_check(struct kl__run *r, const struct kl_plan *p, struct
         return kl__backfills_delete(r->engine, &list, &r->ctx.until, &r->ctx.locker->group_delays, err);
     }
 
-    KL_TRY(kl__backfills_load(r->engine, &r->ctx.until, &r->ctx.locker->group_delays, &list, err));
+    KL_TRY(load_records(r, &list, err));
     struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
     const struct kl_table *checked = NULL;
     enum kl_rc rc = KL_OK;
@@ -807,7 +820,7 @@ enum kl_rc kl__backfill_check_write(struct kl__run *r, const struct kl__stmt *s,
     }
 
     AUTO_BACKFILLS list = {0};
-    KL_TRY(kl__backfills_load(r->engine, &r->ctx.until, &r->ctx.locker->group_delays, &list, err));
+    KL_TRY(load_records(r, &list, err));
     kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
     for (size_t i = 0; i < list.n; i++) {
         const struct kl__backfill *b = &list.items[i];

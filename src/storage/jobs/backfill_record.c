@@ -180,6 +180,16 @@ static enum kl_rc collect(void *ctx, uint16_t group, struct kl_slice result, str
     return ctx != NULL ? decode(result, ctx, err) : KL_OK;
 }
 
+/* Runs the task in this group only. `remaining` is an optional list for the remaining records. */
+static enum kl_rc run_here(
+    struct kl_engine *e, struct kl_slice input, struct kl__backfills *remaining, struct kl_err *err) {
+    struct kl__task local = {.engine = e, .input = input};
+    enum kl_rc rc = run_task(&local, err);
+    kl_auto_buf result = local.result;
+    KL_TRY(rc);
+    return collect(remaining, 0, kl_buf_view(&result), err);
+}
+
 /* Runs the task. q.ctx is an optional list for the remaining records. */
 static enum kl_rc run_in_groups(
     struct kl_engine *e, const struct kl__backfills *patterns, struct kl__task_request q, struct kl_err *err) {
@@ -188,11 +198,7 @@ static enum kl_rc run_in_groups(
         encode(&patterns->items[i], &input);
     }
     if (!kl__has_other_groups(e)) {
-        struct kl__task local = {.engine = e, .input = kl_buf_view(&input)};
-        enum kl_rc rc = run_task(&local, err);
-        kl_auto_buf result = local.result;
-        KL_TRY(rc);
-        return collect(q.ctx, 0, kl_buf_view(&result), err);
+        return run_here(e, kl_buf_view(&input), q.ctx, err);
     }
 
     KL_TRY(kl__fence_shard(e, KL_SHARD_META, NULL, NULL, err));
@@ -211,6 +217,10 @@ enum kl_rc kl__backfills_load(struct kl_engine *e, const struct kl_deadline *unt
     struct kl__backfills *list, struct kl_err *err) {
     const struct kl__task_request q = {.budget = budget, .until = until, .ctx = list};
     return run_in_groups(e, &(struct kl__backfills){0}, q, err);
+}
+
+enum kl_rc kl__backfills_load_own(struct kl_engine *e, struct kl__backfills *list, struct kl_err *err) {
+    return run_here(e, KL_S(""), list, err);
 }
 
 enum kl_rc kl__backfills_delete(struct kl_engine *e, const struct kl__backfills *list, const struct kl_deadline *until,

@@ -47,6 +47,8 @@ enum kl_rc kl__backfills_store(struct kl_engine *e, const struct kl__backfills *
  * `until` and `budget` are as in struct kl__task_request. */
 enum kl_rc kl__backfills_load(struct kl_engine *e, const struct kl_deadline *until, struct kl__delay_budget *budget,
     struct kl__backfills *list, struct kl_err *err);
+/* Appends the records of this group. */
+enum kl_rc kl__backfills_load_own(struct kl_engine *e, struct kl__backfills *list, struct kl_err *err);
 /* Deletes the records of all groups that an entry releases. */
 enum kl_rc kl__backfills_delete(struct kl_engine *e, const struct kl__backfills *list, const struct kl_deadline *until,
     struct kl__delay_budget *budget, struct kl_err *err);
