@@ -9,6 +9,7 @@
  * The mutex of either list is acquired before that of the lock manager. */
 #include "txn/group_locks.h"
 
+#include "base/format.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/locks/mirror.h"
@@ -20,9 +21,10 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-/* Without a renewal, a proxy expires after LEASE_MS, and its owner considers the locks lost after LOST_MS. An owner of
- * version 0.1.0 does so after five seconds, so the lease cannot be shorter. */
+/* Without a renewal, a proxy expires after LEASE_MS, and its owner considers the locks lost after LOST_MS. It may
+ * notice that one request later. An owner of version 0.1.0 can take longer, and relies on OLD_LEASE_MS. */
 #define LEASE_MS 6000
+#define OLD_LEASE_MS 10000
 #define LOST_MS 4000
 #define RENEW_MS 500
 #define REQUEST_MS 1000
@@ -82,6 +84,10 @@ struct kl__group_locks {
 };
 
 /* ---- proxies; the caller holds proxies_lock ---- */
+
+static int64_t next_expiry_ms(void) {
+    return kl_clock_mono_ms() + (kl_format() >= KL_FORMAT_0_2 ? LEASE_MS : OLD_LEASE_MS);
+}
 
 static void remove_proxy(struct proxy **link) {
     struct proxy *p = *link;
@@ -171,7 +177,7 @@ static enum kl_rc serve_locks(
         snprintf(p->name, sizeof(p->name), "%.*s", KL_FMT(name));
         snprintf(p->user, sizeof(p->user), "%.*s", KL_FMT(user));
         p->id = id;
-        p->expires_ms = kl_clock_mono_ms() + LEASE_MS;
+        p->expires_ms = next_expiry_ms();
         p->locker = (struct kl__locker){
             .locks = e->locks, .is_open = is_open, .name = kl_slice_str(p->name), .user = kl_slice_str(p->user)};
     }
@@ -182,7 +188,7 @@ static enum kl_rc serve_locks(
     if (p != NULL && serial >= p->serial) { /* a later request may have overtaken this one */
         p->serial = serial;
         rc = update_proxy(e, &p->locker, in, position, &outcome, err);
-        p->expires_ms = outcome != BEHIND ? kl_clock_mono_ms() + LEASE_MS : p->expires_ms;
+        p->expires_ms = outcome != BEHIND ? next_expiry_ms() : p->expires_ms;
     }
     kl_buf_u8(response, outcome);
     kl_buf_u8(response, p != NULL && kl__locks_take_contention(&p->locker));
@@ -272,7 +278,7 @@ static void confirm_lease(struct kl_engine *e, struct lease *l, uint64_t serial,
     }
 }
 
-/* Returns true if a lease must be given up, because its proxy may expire. One with only optional locks is kept, or the
+/* Returns true if a lease must be abandoned, because its proxy may expire. One with only optional locks is kept, or the
  * owner's next statement would have to wait for its own former proxy. */
 static bool is_lost(const struct lease *l) {
     bool has_required = false;
@@ -280,6 +286,19 @@ static bool is_lost(const struct lease *l) {
         has_required |= !c->is_optional;
     }
     return (has_required || l->n_claims == 0) && kl_clock_mono_ms() - l->renewed_ms >= LOST_MS;
+}
+
+/* Removes the lost leases without contacting their groups, because the requests for the other leases could take until
+ * a proxy has expired. Returns the first remaining lease. */
+static struct lease *remove_lost(struct kl__group_locks *all) {
+    for (struct lease **link = &all->leases; *link != NULL;) {
+        if (is_lost(*link)) {
+            remove_lease(all, link);
+        } else {
+            link = &(*link)->next;
+        }
+    }
+    return all->leases;
 }
 
 /* Sends a lease's locks to its group, and may free the lease. Releases the mutex during the request. */
@@ -303,13 +322,13 @@ static enum kl_rc send_lease(struct kl__group_locks *all, struct lease *l, struc
         confirm_lease(all->engine, l, serial, outcome == GRANTED, response.data[1] != 0);
     }
     bool is_released = l->n_claims == 0 && l->release_serial == 0;
-    if (is_released || outcome == LOST || is_lost(l)) {
+    if (is_released || outcome == LOST) {
         remove_lease(all, link);
     }
     return rc;
 }
 
-/* Gives up a lease's optional locks once this group's slow commits have prolonged them too much. The owner may be
+/* Releases a lease's optional locks once this group's slow commits have prolonged them too much. The owner may be
  * waiting for such a commit, so it cannot do that itself. */
 static void revoke_if_delayed(struct kl_engine *e, struct lease *l) {
     const int64_t since_ms = e->replication.quorum_awaited_ms;
@@ -330,16 +349,16 @@ static void keep_leases(struct kl_task *t) {
     while (all->leases != NULL && !all->engine->stopping) {
         /* The list can change during a request, so the search starts again after each one. */
         const uint64_t round = (uint64_t)kl_clock_mono_ns();
-        for (struct lease *l = all->leases; l != NULL;) {
+        for (struct lease *l = remove_lost(all); l != NULL;) {
             bool is_new = l->round != round;
             l->round = round;
             revoke_if_delayed(all->engine, l);
             drop_released(all->engine, l);
             bool is_due = l->release_serial != 0 || kl_clock_mono_ms() - l->renewed_ms >= RENEW_MS;
             /* Requests to an offline group would delay the renewals in the others. */
-            if (is_new && is_due && (is_lost(l) || !kl__group_is_silent(all->engine, l->group))) {
+            if (is_new && is_due && !kl__group_is_silent(all->engine, l->group)) {
                 (void)send_lease(all, l, &(struct kl_err){0});
-                l = all->leases;
+                l = remove_lost(all);
             } else {
                 l = l->next;
             }
