@@ -334,6 +334,10 @@ enum kl_rc kl_user_keys_assign_written(struct kl_user_keys *k, struct kl_batch *
     return KL_OK;
 }
 
+bool kl_user_key_is_assignment(struct kl_slice record) {
+    return record.len >= 2 && record.ptr[0] == KL_META_KEYS && (record.ptr[1] == OWNER || record.ptr[1] == NEXT);
+}
+
 struct changed_page {
     uint64_t id;
     struct kl_crypto_key root;

@@ -51,6 +51,8 @@ enum kl_rc kl_user_key_by_id(
 enum kl_rc kl_user_key_assign(struct kl_user_keys *k, struct kl_batch *b, struct kl_slice user, struct kl_err *err);
 /* Calls kl_user_key_assign for each account that the batch writes, except for dropped ones. */
 enum kl_rc kl_user_keys_assign_written(struct kl_user_keys *k, struct kl_batch *b, struct kl_err *err);
+/* Returns true if this is the name of a record that only assigns existing keys to users. Does not block. */
+bool kl_user_key_is_assignment(struct kl_slice record);
 /* Destroys all keys of the users that are the keys of the map, writing each page once. The keys remain in the store's
  * files until the next scrub. Their ids are kept, because they name the users' directories. */
 enum kl_rc kl_user_keys_destroy(

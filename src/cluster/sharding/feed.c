@@ -5,6 +5,7 @@
  *
  * A request confirms the entries up to its position. Group 0 retains the newest confirmed entries, because
  * --cluster-recover can move a group back. The limit is a size, because an outage can last for any time. */
+#include "auth/user_keys.h"
 #include "base/format.h"
 #include "cluster/sharding/internal.h"
 #include "modules/users/users.h"
@@ -279,7 +280,7 @@ static enum kl_rc next_entry(struct fetch *f, struct kl__feed_position at, bool 
 /* The properties of feed entries that decide whether they can share a commit. */
 enum {
     HAS_ROWS = 1,
-    REVOKES_TOKEN = 2,
+    CHANGES_TOKENS = 2, /* it may revoke one, which later entries must not delay much */
     CHANGES_ACCESS = 4, /* it changes the claims of an account, or ends all of its sessions */
     NEEDS_OWN_COMMIT = 8,
 };
@@ -298,12 +299,14 @@ static unsigned classify_op(struct kl_engine *e, const struct kl_op *op) {
     case KL_META_EMAIL:
     case KL_META_DIRECTORY:
         return 0;
+    case KL_META_KEYS:
+        return op->kind == KL_OP_PUT && kl_user_key_is_assignment(op->key) ? 0 : NEEDS_OWN_COMMIT;
     case KL_META_USER:
         return kl__user_op_invalidates(e, op) ? CHANGES_ACCESS : 0;
     case KL_META_REVOKED:
     case KL_META_LOGIN:
     case KL_META_AGENT_TOKEN:
-        return REVOKES_TOKEN;
+        return CHANGES_TOKENS;
     default:
         return kl__cursors_is_account_record(op) ? CHANGES_ACCESS : NEEDS_OWN_COMMIT;
     }
@@ -324,11 +327,11 @@ static unsigned classify_entry(struct kl_engine *e, const struct kl_batch *b, si
  * claims are invalidated only after a commit, so they would still apply to the later rows of the same commit. On a
  * follower of version 0.1.0, so would a revoked token. */
 static bool can_merge(unsigned earlier, unsigned next, size_t bytes) {
-    const unsigned excludes_rows = kl_format() >= KL_FORMAT_0_2 ? CHANGES_ACCESS : CHANGES_ACCESS | REVOKES_TOKEN;
+    const unsigned excludes_rows = kl_format() >= KL_FORMAT_0_2 ? CHANGES_ACCESS : CHANGES_ACCESS | CHANGES_TOKENS;
     if ((next & NEEDS_OWN_COMMIT) || ((earlier & excludes_rows) && (next & HAS_ROWS))) {
         return false;
     }
-    return (earlier & (REVOKES_TOKEN | CHANGES_ACCESS)) == 0 || bytes <= REVOCATION_BYTES;
+    return (earlier & (CHANGES_TOKENS | CHANGES_ACCESS)) == 0 || bytes <= REVOCATION_BYTES;
 }
 
 /* Works like kl__feed_fetch, but begins with the entries that remain in the last response. */

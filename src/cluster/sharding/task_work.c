@@ -208,7 +208,7 @@ enum kl_rc kl__serve_task(struct kl__sharding_call *call, struct kl_err *err) {
     if (rc == KL_E_NOT_FOUND) {
         kl__task_work_stop(e, job);
     }
-    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && t.number != number)) {
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && t.number != number)) { /* probe_group in tasks.c relies on this code */
         rc = kl_fail(err, KL_E_CANCELLED, "the task of job %s has ended", job);
     } else if (rc == KL_OK) {
         pthread_mutex_lock(&e->sharding->layer->tasks.lock);

@@ -355,7 +355,8 @@ static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q
     return rc;
 }
 
-/* Polls a group for a job that has no task, until it responds and is timely. It responds once it has the position. */
+/* Polls a group for a job that has no task, until it responds and is timely. Once the group has the position, it
+ * responds with KL_E_CANCELLED; see kl__serve_task. */
 static enum kl_rc probe_group(struct run *x, uint16_t group, struct kl_err *err) {
     x->since_ms = kl_clock_mono_ms();
     *x->request->budget = (struct kl__delay_budget){0}; /* the caller holds no lock, so each group gets the full time */

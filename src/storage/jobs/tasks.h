@@ -75,7 +75,7 @@ static inline enum kl_rc kl__task_run(struct kl_engine *e, const struct kl__task
     return e->sharding->tasks->run(e, q, err);
 }
 
-/* Waits until every other group is timely, has this group 0's global data and accepts tasks. Returns
+/* Waits until every other group is timely, has group 0's global data and accepts tasks. Returns
  * KL_E_CLUSTER_UNAVAILABLE, and names a group, if that takes more than KL__GROUP_LATE_MS. */
 static inline enum kl_rc kl__task_await_groups(
     struct kl_engine *e, const struct kl_deadline *until, struct kl_err *err) {

@@ -151,7 +151,7 @@ enum kl_rc kl__group_check_timely(struct kl_engine *e, uint16_t group, struct kl
         return KL_OK;
     }
     kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %u is unavailable: %s", group, cause);
-    kl_err_hint(err, "Try again when system.problems no longer reports the group.");
+    kl_err_hint(err, "Check the group in system.problems, and its disks and network. Then try again.");
     return KL_E_CLUSTER_UNAVAILABLE;
 }
 

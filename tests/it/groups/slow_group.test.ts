@@ -3,7 +3,16 @@ import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, type TestContext } from 'node:test';
-import { addGroup, type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
+import { masterKey } from '../lib/encryption.js';
+import {
+  addGroup,
+  appliedCommits,
+  type Sharded,
+  startGroups,
+  stopGroups,
+  through,
+  untilActive,
+} from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
 import { shardOf } from '../lib/moves.js';
@@ -39,10 +48,6 @@ describe('a slow group', { concurrency: false }, () => {
   const unblockDisk = () => rmSync(blocker, { force: true });
   /** Waits until group 1 has all global data. */
   const catchUp = () => eventually(() => one.root().ok('SELECT count(*) FROM news'), 30_000);
-  async function commitsOfOne(): Promise<number> {
-    await sleep(250); // Raft publishes its position periodically
-    return Number(await one.root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
-  }
   const problems = async (node: Server) =>
     (await node.root().rows("SELECT concat_ws(': ', problem, subject) FROM system.problems")).flat();
   const untilProblem = (node: Server, problem: string, exists = true) =>
@@ -76,7 +81,7 @@ describe('a slow group', { concurrency: false }, () => {
   test('logins, logouts and messages share the commits of a group that is behind', async () => {
     const names = Array.from({ length: 20 }, (_, i) => `guest${i}`);
     await root.all(names.map((name) => `CREATE USER ${name} WITH PASSWORD '${PASSWORD}'`).join(';'));
-    const before = await commitsOfOne();
+    const before = await appliedCommits(one);
     const logouts = [];
     blockDisk();
     for (const name of names) {
@@ -86,7 +91,7 @@ describe('a slow group', { concurrency: false }, () => {
     unblockDisk();
     await Promise.all(logouts);
     assert.equal(await one.root().value('SELECT count(*) FROM news'), '20');
-    const commits = (await commitsOfOne()) - before;
+    const commits = (await appliedCommits(one)) - before;
     assert.ok(commits <= 5, `${commits} commits`);
   });
 
@@ -133,10 +138,10 @@ describe('a slow group', { concurrency: false }, () => {
     const fay = await zero.createUser('fay');
     await fay.ok(`INSERT INTO files SELECT n, (SELECT string_agg(md5(n || '/' || i), '') FROM generate_series(1, 32) i)
       FROM generate_series(1, 800) n`);
-    const [shard, before, since] = [await shardOf(root, 'fay'), await commitsOfOne(), performance.now()];
+    const [shard, before, since] = [await shardOf(root, 'fay'), await appliedCommits(one), performance.now()];
     await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
     assert.ok(performance.now() - since >= (1000 * 800 * 1024) / MOVE_BYTES_PER_SEC);
-    const commits = (await commitsOfOne()) - before;
+    const commits = (await appliedCommits(one)) - before;
     assert.ok(commits >= 9, `${commits} commits for seven pages, and the start and the end of the move`);
     assert.equal(await fay.value('SELECT count(*) FROM files'), '800');
   });
@@ -309,4 +314,25 @@ describe('a slow group', { concurrency: false }, () => {
       process.kill(two.pid, 'SIGCONT');
     }
   });
+});
+
+test('with encryption, new accounts share the commits of a group that is behind', async (t) => {
+  const blocker = join(makeTempDir(), 'block');
+  const cluster = await startGroups([1], { 'encryption.master_key': masterKey('a') });
+  t.after(() => stopGroups(cluster));
+  const [one] = await addGroup(cluster, 1, { env: { ...preload('slow_sync.c'), KL_BLOCK_SYNC: blocker } });
+  const root = cluster.groups[0][0].root();
+  const before = await appliedCommits(one);
+  const pending = [];
+  writeFileSync(blocker, '');
+  for (let i = 0; i < 20; i++) {
+    pending.push(root.ok(`CREATE USER guest${i} WITH PASSWORD '${PASSWORD}'`));
+    const exists = `SELECT count(*) FROM system.users WHERE user_id = 'guest${i}'`;
+    await eventually(async () => assert.equal(await root.value(exists), '1'));
+  }
+  rmSync(blocker);
+  await Promise.all(pending);
+  await one.login('guest19', PASSWORD);
+  const commits = (await appliedCommits(one)) - before;
+  assert.ok(commits <= 8, `${commits} commits`);
 });

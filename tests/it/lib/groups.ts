@@ -4,7 +4,7 @@ import { SECRET } from './cluster.js';
 import { Client } from './http.js';
 import type { Links } from './links.js';
 import { freePort } from './ports.js';
-import { eventually } from './random.js';
+import { eventually, sleep } from './random.js';
 import { type Config, makeStorageDir, Server, type StartOptions } from './server.js';
 
 export interface Sharded {
@@ -106,4 +106,10 @@ export const through = (node: Server, client: Client) =>
 export async function groupOf(root: Client, user: string): Promise<number> {
   const sql = 'SELECT group_id FROM system.users LEFT JOIN system.shards USING (shard_id) WHERE user_id = $1';
   return Number(await root.value(sql, [user]));
+}
+
+/** Returns the number of log entries that a node has applied. */
+export async function appliedCommits(node: Server): Promise<number> {
+  await sleep(250); // Raft publishes its position periodically
+  return Number(await node.root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
 }
