@@ -307,7 +307,7 @@ enum kl_rc kl__log_verify_file(struct kl__log_dir *f, const struct kl_file_colum
     kl_autofree char *path = path_of_content(f->prefix, file);
     if (f->backup != NULL) {
         kl_autofree char *local = kl_xprintf("/proc/self/fd/%d/" KL_BACKUP__LOG "/%s", f->backup->data_fd, path);
-        return kl_ignore_missing(verify_content(file, local, err));
+        return verify_content(file, local, err);
     }
 
     kl_autofree char *copy = kl__log_temp_path(f->engine);
@@ -319,7 +319,7 @@ enum kl_rc kl__log_verify_file(struct kl__log_dir *f, const struct kl_file_colum
         rc = verify_content(file, copy, err);
     }
     unlink(copy);
-    return kl_ignore_missing(rc);
+    return rc;
 }
 
 /* ---- records ---- */

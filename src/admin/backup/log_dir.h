@@ -59,7 +59,8 @@ enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file_column_
 /* Copies a file's content from the log to the storage and path in `file`. Returns KL_E_NOT_FOUND if the content was
  * deleted before the log could copy it. */
 enum kl_rc kl__log_restore_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err);
-/* Verifies a file's content in the log. It may be missing, because a file can be deleted before it is copied. */
+/* Verifies a file's content in the log. Returns KL_E_NOT_FOUND if it is missing, which is not corruption, because a
+ * file can be deleted before it is copied. */
 enum kl_rc kl__log_verify_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err);
 /* Appends a checksummed record for a log entry to `out`. `next` is the position of the following entry. */
 void kl__log_encode_record(struct kl_buf *out, uint64_t next, struct kl_slice entry);

@@ -42,6 +42,7 @@ struct verify {
     uint64_t commits;                                         /* number of commits in the backup's log */
     uint64_t namespaces, tables, accounts, topics, schedules; /* totals of the definitions in the backup */
     uint64_t tokens;
+    uint64_t missing_files; /* uploaded files whose content is not in the log */
 };
 
 /* Replaces control characters with '?'. Names in a backup are untrusted, and must not inject escape sequences into the
@@ -349,7 +350,9 @@ static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err 
             if (op.cf == KL_CF_IDX && op.kind == KL_OP_PUT && kl_file_column_is_record(op.key) &&
                 kl_file_column_decode(op.value, kl_file_column_key_last(op.key), &file, NULL) == KL_OK &&
                 !file.is_new) {
-                KL_TRY(kl__log_verify_file(v->log, &file, err));
+                enum kl_rc found = kl__log_verify_file(v->log, &file, err);
+                v->missing_files += found == KL_E_NOT_FOUND;
+                KL_TRY(kl_ignore_missing(found));
             }
         }
         if (rc != KL_E_END) {
@@ -483,7 +486,12 @@ static enum kl_rc verify_all(struct verify *v, bool has_keys, struct kl_err *err
     report(v, "%llu namespace(s), %llu table(s) and view(s), %llu topic(s), %llu user(s), %llu backup schedule(s)",
         (unsigned long long)v->namespaces, (unsigned long long)v->tables, (unsigned long long)v->topics,
         (unsigned long long)v->accounts, (unsigned long long)v->schedules);
-    report(v, "%u file(s), %llu bytes: the backup is complete and can be restored", n_files, bytes);
+    if (v->missing_files > 0) {
+        report(v, "%u file(s), %llu bytes: the backup can be restored, but its log lacks %llu uploaded file(s)",
+            n_files, bytes, (unsigned long long)v->missing_files);
+    } else {
+        report(v, "%u file(s), %llu bytes: the backup is complete and can be restored", n_files, bytes);
+    }
     return KL_OK;
 }
 

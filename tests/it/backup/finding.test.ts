@@ -301,3 +301,19 @@ for (const startStore of [startS3, startAzure]) {
     await reject(root, "RESTORE DATABASE FROM SCHEDULE nightly IN 'backups' TO LATEST", /requires a bucket/);
   });
 }
+
+test('a verification and a restore report the uploaded files that the log lacks', async (t) => {
+  const dir = makeTempDir();
+  const original = await start(t);
+  await original.root().ok('CREATE SHARED TABLE photos (id INT PRIMARY KEY, photo FILE)');
+  await original.root().ok(`CREATE BACKUP SCHEDULE nightly TO '${dir}' EVERY '30 days' WITH LOG`);
+  const backup = await awaitBackup(original.root());
+  await uploadOk(original.root(), 'INSERT INTO photos VALUES (1, FILE("a"))', { a: 'a later photo' });
+  await original.stop();
+
+  const root = (await start(t)).root();
+  assert.match(await run(root, `VERIFY BACKUP FROM '${backup}'`), /is complete and can be restored/);
+  rmSync(`${backup}/data/log/files`, { recursive: true });
+  assert.match(await run(root, `VERIFY BACKUP FROM '${backup}'`), /log lacks 1 uploaded file/);
+  assert.match(await run(root, `RESTORE DATABASE FROM '${backup}' TO LATEST`), /log lacks 1 uploaded file/);
+});

@@ -48,7 +48,6 @@ struct kl__replay {
     struct kl_file_column_record files_due[FILES_AT_ONCE];
     size_t n_due;
     struct kl_arena due; /* owns the strings in `files_due` */
-    uint64_t lost;       /* number of files whose content is missing from the log */
     /* sequence number of the last commit read from the log for each shard; 0 if there was none yet */
     uint64_t numbers[UINT16_MAX + 1];
 };
@@ -364,7 +363,7 @@ static enum kl_rc commit_all(struct kl__replay *r, struct kl_err *err) {
     KL_TRY(kl__restore_out_commit(r->out, err));
     for (size_t i = 0; i < r->n_due; i++) {
         enum kl_rc rc = kl__log_restore_file(r->log_dir, &r->files_due[i], err);
-        r->lost += rc == KL_E_NOT_FOUND;
+        r->run->lost_files += rc == KL_E_NOT_FOUND;
         KL_TRY(kl_ignore_missing(rc));
     }
     r->n_due = 0;
@@ -518,13 +517,7 @@ enum kl_rc kl__replay_rows(struct kl__replay *r, struct kl_err *err) {
     }
     r->out = kl__restore_out_new(r->run->engine);
     KL_TRY(walk_log(r, replay_op, err));
-    KL_TRY(commit_all(r, err));
-    if (r->lost > 0) {
-        kl_log_warn("backup",
-            "%llu file(s) of FILE columns were deleted before their content could be copied to the log",
-            (unsigned long long)r->lost);
-    }
-    return KL_OK;
+    return commit_all(r, err);
 }
 
 /* ---- topics ---- */

@@ -105,6 +105,7 @@ struct kl__restore_run {
     uint64_t files;                /* number of segment files restored so far */
     uint64_t partitions;           /* number of partitions loaded so far */
     uint64_t rows;                 /* number of rows written into existing tables */
+    uint64_t lost_files;           /* number of uploaded files whose content is missing from the log */
     uint64_t lost_versions;        /* number of history entries that could not be copied into an existing table */
     uint64_t erased_rows;          /* SHARED rows that repeated erasures have deleted or changed */
     size_t n_incomplete_erasures;  /* users of whom they had to keep rows */

@@ -600,6 +600,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
             "omitted %llu row change(s) of history that is too large or does not fit the current columns",
             (unsigned long long)run->lost_versions);
     }
+    if (rc == KL_OK && run->lost_files > 0) {
+        kl__job_add_message(job, "warning: the log lacks %llu uploaded file(s)", (unsigned long long)run->lost_files);
+    }
     if (rc == KL_OK && run->omitted_messages > 0) {
         kl__job_add_message(job, "warning: omitted %llu topic message(s) of placements whose tag group 0 lacks",
             (unsigned long long)run->omitted_messages);
