@@ -9,9 +9,9 @@ import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
 import { Auth, createClient } from '@kalamdb/client';
-import { chromium, type Page } from 'playwright-core';
+import { chromium, type Locator, type Page } from 'playwright-core';
 import { freePort } from '../it/lib/ports.js';
-import { eventually } from '../it/lib/random.js';
+import { eventually, sleep } from '../it/lib/random.js';
 import { makeTempDir, Server } from '../it/lib/server.js';
 import { test } from '../it/lib/test.js';
 import { buildPackages } from '../../sdk/build.js';
@@ -92,6 +92,9 @@ const listCached = (page: Page) =>
 const subscribingTo = ({ endpoint, keys }: Device) => `{
   const subscription = {
     endpoint: '${endpoint}',
+    get options() {
+      return { applicationServerKey: Uint8Array.fromBase64(localStorage.subscribed, { alphabet: 'base64url' }).buffer };
+    },
     toJSON: () => ({ keys: ${JSON.stringify(keys)} }),
     unsubscribe: async () => localStorage.removeItem('subscribed'),
   };
@@ -255,7 +258,7 @@ test('the chat is installable, opens offline, and keeps its queue through a rele
 test('a notification shows its text only to the user who is logged in', options, async (t) => {
   const { chat, root, say, connect, launch } = await start(t);
   buildRelease(chat.dir);
-  const disconnect = await connect();
+  let disconnect = await connect();
   const service = await startPushService(t);
   const phone = service.subscribe();
   const ben = await launch(subscribingTo(phone));
@@ -279,6 +282,12 @@ test('a notification shows its text only to the user who is logged in', options,
     await root.value('SELECT public_key FROM team.push_keys'),
   );
 
+  // A subscription for other keys is useless, so the page offers a new one.
+  await page.evaluate(`localStorage.subscribed = '${phone.keys.p256dh}'`);
+  await page.reload();
+  await offer.click();
+  await offer.waitFor({ state: 'detached' });
+
   const deliver = await connectToWorker(page);
   async function push(room: number, body: string) {
     await say(room, body);
@@ -301,6 +310,15 @@ test('a notification shows its text only to the user who is logged in', options,
   })`);
   await ben.shows('[aria-current=true] p', 'Tickets, @Ben');
   await screenshot(page, 'linked');
+
+  // A reconnection does not return to that message.
+  await ben.button('Back to the newest').click();
+  await disconnect();
+  await page.getByText('Reconnecting. Your messages').waitFor();
+  disconnect = await connect();
+  await say(1, 'Still here');
+  await ben.reads('Still here');
+  assert.equal(new URL(page.url()).hash, '#room=1');
 
   // The notifications of the visible room close.
   await ben.open('Ada');
@@ -339,6 +357,52 @@ test('a notification shows its text only to the user who is logged in', options,
   await deliver(secret);
   await showsNotifications(page, 'New message: ');
   assert.deepEqual(ben.errors, []);
+});
+
+test('a new user joins a room, and a closed conversation stays readable offline', options, async (t) => {
+  const { chat, root, say, connect, launch } = await start(t);
+  buildRelease(chat.dir);
+  const disconnect = await connect();
+  await root.ok(`CREATE USER 'cleo' PASSWORD '${password}' EMAIL 'cleo@example.org'`);
+  const code = await root.value('SELECT invitation FROM team.rooms WHERE id = 1');
+  const user = await launch();
+  const { page } = user;
+  async function capture(name: string, shown: Locator) {
+    await shown.waitFor();
+    await screenshot(page, name);
+    await until(page, `document.documentElement.scrollWidth === ${PHONE.viewport.width}`);
+  }
+  await page.evaluate(`location.hash = 'join=${code}'`);
+  await capture('invited', page.locator('.invited'));
+  await user.button('Forgot your password?').click();
+  await user.enter('Email', 'cleo@example.org');
+  await capture('forgot-result', page.locator('[role=status], [role=alert]'));
+  await user.button('Back to login').click();
+  await user.field('Email').fill('cleo@example.org');
+  await user.enter('Password', password);
+  await capture('introduction', user.field('Your name'));
+  await user.enter('Your name', 'Cleo');
+  await capture('join', page.getByText('You are invited to Lisbon'));
+  await user.button('Join the room').click();
+  await capture('joined', user.field('Message'));
+  await user.button('Back').click();
+  await user.button('Log out').click();
+
+  await say(2, 'Goodbye');
+  await root.ok("UPDATE team.members SET status = 'closed' WHERE room = 2");
+  await user.login('ben');
+  await user.open('Ada');
+  await user.reads('Goodbye');
+  await capture('closed', user.button('Reopen'));
+  await until(page, 'navigator.serviceWorker.controller');
+  await disconnect();
+  await sleep(3000); // The SDK caches changed rows once a second.
+  await page.reload();
+  await user.reads('Goodbye');
+  await capture('offline-closed', page.getByText('Reconnecting. Your messages'));
+  await page.evaluate(`location.hash = 'join=${code}'`);
+  await capture('offline-join', page.getByText('There is no connection'));
+  assert.deepEqual(user.errors, []);
 });
 
 test('in development, the service worker shows pushes and caches no file', options, async (t) => {

@@ -78,13 +78,14 @@ export function Inbox({ me, inbox, open }: { me: TeamPeople; inbox: ReturnType<t
 }
 
 const INVALID = new Error('This invitation is no longer valid. Ask a member for a new link.');
+const OFFLINE = new Error('There is no connection, so the name of the room is unknown.');
 
 export function Join({ code }: { code: string }) {
   const [{ name, error }, setRoom] = useState<{ name?: string; error?: Error }>({});
   useEffect(() => {
     client.sql(FIND_ROOM, [code]).then(
       ([{ name }]) => setRoom(name ? { name } : { error: INVALID }),
-      (error) => setRoom({ error }),
+      (error) => setRoom({ error: error.code === 'NETWORK' ? OFFLINE : error }),
     );
   }, [code]);
   async function join() {

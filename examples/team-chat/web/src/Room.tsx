@@ -34,6 +34,7 @@ export function Room({ me, room, inbox, linked }: Props) {
   const { rows: members, error: membersError } = useLiveQuery(MEMBERS, [room.id]);
   const indicators = useLiveQuery(TYPING, [room.id]).rows;
   const [panel, setPanel] = useState<'Search' | 'Members'>();
+  const [target, setTarget] = useState<string>(); // the message of the last link
   const [quoted, setQuoted] = useState<MessageRow>();
   const [edited, setEdited] = useState<Watched<MessageRow>[]>([]);
   const paging = useAction();
@@ -94,7 +95,13 @@ export function Room({ me, room, inbox, linked }: Props) {
   const isLoaded = newest.status === 'live';
   useEffect(() => {
     if (linked && isLoaded) {
-      newest.rows.some(({ id }) => id === linked) ? setContext(undefined) : showContext(linked);
+      location.replace(`#room=${room.id}`); // Otherwise, each reconnection would return to the message.
+      setTarget(linked);
+      if (newest.rows.some(({ id }) => id === linked)) {
+        setContext(undefined);
+      } else {
+        showContext(linked);
+      }
     }
   }, [linked, isLoaded]);
 
@@ -130,7 +137,7 @@ export function Room({ me, room, inbox, linked }: Props) {
                 key={row.$key}
                 me={me}
                 message={row}
-                isTarget={!row.$pending && row.id === (context?.target ?? linked)}
+                isTarget={!row.$pending && row.id === (context?.target ?? target)}
                 isEditing={edited.some(({ $key }) => $key === row.$key)}
                 author={nameOf(row.sender)}
                 mentionable={mentionable}

@@ -12,7 +12,7 @@ const findWorker = async () => navigator.serviceWorker?.getRegistration();
 export const findSubscription = async () => (await findWorker())?.pushManager?.getSubscription();
 const findNotifications = async () => (await (await findWorker())?.getNotifications?.()) ?? [];
 
-/** Needs no network. The backend removes the device when its session ends, or the push service rejects it. */
+/** Unsubscribes the previous user, even without a network. The backend removes the device at its next push. */
 async function changeUser(id: string | undefined) {
   if (!id || id !== (await readUser())) {
     await writeUser(undefined); // From here on, the service worker shows no text.
@@ -34,7 +34,13 @@ async function register(subscription: PushSubscription) {
   await client.sql(ADD_DEVICE, [subscription.endpoint, keys!.p256dh, keys!.auth, sid], { repeatable: true });
 }
 
-/** Offers push notifications, or only those of the open page if the browser or the backend has no push. */
+/** Returns the backend's public key for which a subscription was created, in base64url. */
+function keyOf({ options }: PushSubscription) {
+  const base64 = btoa(String.fromCharCode(...new Uint8Array(options.applicationServerKey!)));
+  return base64.replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
+}
+
+/** Shows a button that enables notifications. Without push, they appear only while the page is open. */
 export function EnableNotifications({ isLive }: { isLive: boolean }) {
   const [permission, setPermission] = useState(globalThis.Notification?.permission);
   const [offer, setOffer] = useState<{ manager: PushManager; key: string }>();
@@ -45,11 +51,12 @@ export function EnableNotifications({ isLive }: { isLive: boolean }) {
     async function check() {
       const { pushManager: manager } = await navigator.serviceWorker.ready;
       await userChanged;
+      const [{ key }] = await client.sql(PUSH_KEY);
       const subscription = await manager.getSubscription();
-      if (subscription) {
+      if (subscription && (!key || key === keyOf(subscription))) {
         await register(subscription);
       } else {
-        const [{ key }] = await client.sql(PUSH_KEY);
+        await subscription?.unsubscribe(); // The push service would reject the new keys, as after a reset.
         setOffer(key ? { manager, key } : undefined);
       }
     }

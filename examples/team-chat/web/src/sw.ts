@@ -25,7 +25,7 @@ if (import.meta.env.PROD) {
   precacheAndRoute(self.__WB_MANIFEST); // The build inserts the list of its files.
 }
 
-/** Safari requires a notification for every push. If the push is for another user, it has no text and no link. */
+/** Shows a notification for every push, as Safari requires. One for another user has no text and no link. */
 async function show({ user, room, message, title, body }: Record<string, string | undefined>) {
   const isForUser = user !== undefined && user === (await readUser());
   // Notifications with the same tag replace each other, so a repeated push is harmless.
