@@ -4,9 +4,17 @@ import { once } from 'node:events';
 import type { TestContext } from 'node:test';
 import { createClient, LogLevel } from '@kalamdb/client';
 import { ADD_DEVICE, MUTE, PUSH_KEY, UNMUTE } from '../../examples/team-chat/web/src/queries.js';
+import { awaitJob } from '../../tests/it/lib/cold.js';
+import { erase } from '../../tests/it/lib/erasure.js';
+import { filesWith } from '../../tests/it/lib/files.js';
+import { runJob } from '../../tests/it/lib/group_recovery.js';
+import { addGroup, stopGroups } from '../../tests/it/lib/groups.js';
+import { Agent } from '../../tests/it/lib/mcp.js';
+import { shardOf, startEightShards } from '../../tests/it/lib/moves.js';
 import { eventually } from '../../tests/it/lib/random.js';
-import { Server } from '../../tests/it/lib/server.js';
+import { makeTempDir, Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
+import { unzip } from '../../tests/it/lib/zip.js';
 import { type Device, startPushService } from './lib/push_service.js';
 import { createChat, password } from './lib/team_chat.js';
 
@@ -15,8 +23,8 @@ const config = { 'auth.allow_signup': true, 'auth.confirm_email': false, 'securi
 const bodiesOf = ({ received }: Device) => received.map(({ body }) => body).sort();
 
 /** Starts a chat in which Ada has created a room. `join` adds a member, who has a direct conversation with her. */
-async function start(t: TestContext) {
-  const server = await Server.start({ config });
+async function start(t: TestContext, existing?: Server) {
+  const server = existing ?? (await Server.start({ config }));
   t.after(() => server.stop());
   const [chat, service, root] = [await createChat(t, server), await startPushService(t), server.root()];
   await root.ok("ALTER TABLE team.messages SET (USER_WRITES = 'off')");
@@ -53,7 +61,7 @@ async function start(t: TestContext) {
     }, WAIT_MS);
   const owners = async () => (await root.rows('SELECT user_id FROM team.devices ORDER BY 1')).flat();
   const startBackend = () => chat.startBackend(service.env);
-  return { server, root, service, ada, room, login, join, untilSent, owners, startBackend };
+  return { server, chat, root, service, ada, room, login, join, untilSent, owners, startBackend };
 }
 
 test('a push reaches only members who want it, in sessions that are still active', async (t) => {
@@ -182,14 +190,16 @@ test('pushes arrive through a crash of the backend, which keeps its keys', { tie
 });
 
 test("a user's silent endpoints delay no other user", { tier: 'slow' }, async (t) => {
-  const { root, ada, join, startBackend } = await start(t);
-  const [ben, eve] = [await join('Ben'), await join('Eve')];
+  const { root, service, ada, join, startBackend } = await start(t);
+  const [ben, eve, mal] = [await join('Ben'), await join('Eve'), await join('Mal')];
   const phone = await ben.add();
   let [opened, closed] = [0, 0];
   for (let i = 0; i < 10; i++) {
     (await eve.add()).respond = (response) => void (opened++, response.on('close', () => closed++));
+    await mal.add(service.subscribe('https://silent.push.apple.com'));
   }
   await startBackend();
+  await ada.send(mal.direct, 'Hello');
   // These are more jobs than the worker runs at once.
   for (let i = 0; i < 120; i++) await ada.send(eve.direct, `Note ${i}`);
   await eventually(() => assert.ok(opened >= 20), WAIT_MS);
@@ -210,4 +220,120 @@ test('a push has no text or name if the backend cannot check the session', { tie
   await startBackend();
   await untilSent();
   assert.deepEqual(phone.received, [{ user: 'ben', room: ben.direct, message }]);
+});
+
+test('a session is checked if its user is in another group', { tier: 'slow' }, async (t) => {
+  const cluster = await startEightShards(config);
+  t.after(() => stopGroups(cluster));
+  const { root, ada, login, join, untilSent, owners, startBackend } = await start(t, cluster.groups[0][0]);
+  const ben = await join('Ben');
+  await addGroup(cluster);
+  const shard = await shardOf(root, 'ben');
+  await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`), WAIT_MS);
+  const [phone, tablet] = [await ben.add(), await (await login('ben')).add()];
+  await startBackend();
+  await ada.send(ben.direct, 'Lunch?');
+  await untilSent();
+  assert.deepEqual([phone, tablet].map(bodiesOf), [['Lunch?'], ['Lunch?']]);
+
+  await ben.client.logout();
+  await ada.send(ben.direct, 'At noon?');
+  await untilSent();
+  await root.ok("ALTER USER 'ben' NOLOGIN");
+  await ada.send(ben.direct, 'A secret');
+  await untilSent();
+  assert.deepEqual([phone, tablet].map(bodiesOf), [['Lunch?'], ['At noon?', 'Lunch?']]);
+  assert.deepEqual(await owners(), []);
+});
+
+test('an erasure removes a device from every file, also from the jobs', { tier: 'slow' }, async (t) => {
+  const { server, root, service, ada, join, untilSent, startBackend } = await start(t);
+  const [ben, eve] = [await join('Ben'), await join('Eve')];
+  const [phone, other] = [await ben.add(), await eve.add()];
+  for (const { direct } of [ben, eve]) await ada.send(direct, 'Lunch?');
+  const holders = () => filesWith(server.dataDir, (file) => file.includes(phone.keys.auth));
+  assert.notDeepEqual(holders(), []);
+  await erase(root, 'ben');
+  assert.deepEqual(holders(), []);
+  await startBackend();
+  await untilSent();
+  assert.deepEqual([service.requests.length, bodiesOf(other)], [1, ['Lunch?']]);
+});
+
+test('a restore does not resume the pushes of a session that has ended', { tier: 'slow' }, async (t) => {
+  const { root, ada, login, join, untilSent, owners, startBackend } = await start(t);
+  const ben = await join('Ben');
+  const [phone, tablet] = [await ben.add(), await (await login('ben')).add()];
+  await startBackend();
+  await ada.send(ben.direct, 'Lunch?');
+  await untilSent();
+  const path = `${makeTempDir()}/backup`;
+  await runJob(root, `BACKUP DATABASE TO '${path}'`);
+  await ben.client.logout();
+  const expected = ['Lunch?'];
+  for (const scope of ['DATABASE team', 'DATABASE']) {
+    assert.equal((await runJob(root, `RESTORE ${scope} FROM '${path}'`)).status, 'completed');
+    expected.push(`Restored the ${scope}`);
+    await ada.send(ben.direct, expected.at(-1)!);
+    await eventually(() => assert.deepEqual(bodiesOf(tablet), expected.toSorted()), WAIT_MS);
+    await eventually(async () => assert.deepEqual(await owners(), ['ben']), WAIT_MS);
+    assert.deepEqual(bodiesOf(phone), ['Lunch?']);
+  }
+});
+
+test('failing devices leave one job each, and registrations have a quota', { tier: 'slow' }, async (t) => {
+  const { root, service, ada, join, owners, startBackend } = await start(t);
+  const [eve, mal] = [await join('Eve'), await join('Mal')];
+  const invalid = service.subscribe();
+  invalid.keys.p256dh = 'A'.repeat(87);
+  await mal.add(invalid);
+  const failing = await eve.add();
+  failing.respond = (response) => response.writeHead(503).end();
+  await eve.add(service.subscribe('https://10-0-0-1.push.apple.com'));
+  // These are more jobs than can run for one user, so some are also postponed.
+  for (let i = 0; i < 30; i++) await ada.send(eve.direct, `Note ${i}`);
+  await ada.send(mal.direct, 'Hello');
+  await startBackend();
+  const open = "SELECT sum(lag + in_flight) FROM system.topic_groups WHERE group_id = 'push'";
+  await eventually(async () => assert.equal(await root.value(open), '2'), WAIT_MS);
+  assert.deepEqual(await owners(), ['eve', 'eve']);
+  failing.respond = (response) => response.writeHead(201).end();
+  failing.received.length = 0;
+  await eventually(() => assert.deepEqual(bodiesOf(failing), ['Note 29']), WAIT_MS);
+
+  const phone = await mal.add();
+  for (let i = 0; i < 110; i++) await mal.add(phone); // An unchanged registration is free.
+  await assert.rejects(async () => {
+    for (let i = 0; i < 110; i++) await mal.add();
+  }, /100/);
+});
+
+test('the backend does not start with a contact that push services reject', { tier: 'slow' }, async (t) => {
+  const { chat } = await start(t);
+  const backend = await chat.startBackend({ PUSH_CONTACT: 'you@example.org' });
+  assert.deepEqual(await once(backend, 'exit'), [1, null]);
+});
+
+test('no export or agent reveals the private key, and an agent cannot add a device', { tier: 'slow' }, async (t) => {
+  const server = await Server.start({ config: { ...config, 'security.user_statements': 'any' } });
+  const { root, ada, startBackend } = await start(t, server);
+  const phone = await ada.add();
+  await startBackend();
+  await eventually(async () => assert.equal(await root.value('SELECT count(*) FROM team.push_keys'), '1'), WAIT_MS);
+  const key = String(await root.value('SELECT private_key FROM team.push_keys'));
+
+  const user = await server.login('ada');
+  const agent = await Agent.create(user, 'agent', "SCOPE = 'read, write, write:shared'");
+  await user.fail('SELECT * FROM team.push_keys', 'PERMISSION_DENIED');
+  await assert.rejects(agent.rows('SELECT * FROM team.push_keys'), /push_keys/);
+  // An agent's device would receive messages after its token was dropped.
+  const { p256dh, auth } = phone.keys;
+  const call = `SELECT team.add_device('${phone.endpoint}0', '${p256dh}', '${auth}', '${ada.sid}')`;
+  await assert.rejects(agent.write(call), /an agent cannot/);
+  await awaitJob(root, /UE-\w+/.exec(await user.message('EXPORT USER DATA'))![0]);
+  const [{ download_url }] = (await user.objects('SHOW EXPORT')) as [{ download_url: string }];
+  const zip = await fetch(new URL(download_url, server.url), { headers: { authorization: `Bearer ${user.token}` } });
+  const exported = [...unzip(Buffer.from(await zip.arrayBuffer())).values()].join();
+  assert.ok(exported.includes(phone.endpoint));
+  assert.ok(!exported.includes(key) && !server.log().includes(key));
 });

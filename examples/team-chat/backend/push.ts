@@ -2,15 +2,16 @@
 // accepted it, so a crash can repeat a notification, but loses none.
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { KalamError } from '@kalamdb/client';
-import { type createConsumerClient, type RunContext, runConsumer } from '@kalamdb/consumer';
+import { type Change, type createConsumerClient, type RunContext, runConsumer } from '@kalamdb/consumer';
 import { generateVAPIDKeys } from 'web-push';
 import type { PushText, TeamDevices, TeamPushKeys } from '../web/src/kalam';
-import { findService, post } from './webpush';
+import { findService, isValidKey, post } from './webpush';
 
 // These limits on running jobs keep a slow service, or a user's slow endpoints, from occupying the whole worker.
 const MAX_PER_USER = 20;
 const MAX_PER_SERVICE = 200;
 const CONCURRENCY = 1000;
+const MAX_DELIVERIES = 5; // of a job that has failed or was postponed, if its device has a newer one
 const POSTPONED = new Error('too many jobs are running');
 const running = new Set<{ user: string; service?: string }>();
 
@@ -42,13 +43,20 @@ async function findNotification(job: RunContext, { user_id, endpoint, message }:
   return found as PushText | undefined;
 }
 
-/** A logout, a new password and a ban all end a session. Only its user can see it, so the query runs as that user. */
+/** Returns the state of a session, which a logout, a new password or a ban ends. Only its user can look it up. */
 async function checkSession(job: RunContext, user: string, id: string): Promise<'active' | 'ended' | 'unknown'> {
   try {
     const rows = await job.asUser(user).sql`SELECT session_id FROM system.sessions WHERE session_id = ${id}`;
     return rows.length > 0 ? 'active' : 'ended';
   } catch (error) {
-    return (error as KalamError).sqlstate === '42704' ? 'ended' : 'unknown'; // 42704: the account is deleted
+    switch ((error as KalamError).sqlstate) {
+      case '42704': // The account is deleted.
+        return 'ended';
+      case '42501': // A service account cannot act for an administrator.
+        return 'unknown';
+      default:
+        throw error;
+    }
   }
 }
 
@@ -64,8 +72,9 @@ async function notify(job: RunContext, device: TeamDevices, keys: TeamPushKeys):
     DELETE FROM team.devices WHERE user_id = ${user} AND endpoint = ${endpoint} AND session_id = ${session_id}`;
   const service = findService(endpoint);
   const session = await checkSession(job, user, session_id);
-  if (!service || session === 'ended') {
-    return void (await remove());
+  if (!service || !isValidKey(found.p256dh) || session === 'ended') {
+    await remove();
+    return;
   }
 
   const payload = JSON.stringify({ user, room, message, ...(session === 'active' && { title, body }) });
@@ -82,12 +91,31 @@ async function notify(job: RunContext, device: TeamDevices, keys: TeamPushKeys):
 /** Works like `notify`, but postpones the job if too many are running for its user or its service. */
 async function notifyWithinLimits(job: RunContext, device: TeamDevices, keys: TeamPushKeys): Promise<void> {
   const entry = { user: device.user_id, service: findService(device.endpoint) };
-  const count = (field: keyof typeof entry) => [...running].filter((one) => one[field] === entry[field]).length;
-  if (count('user') >= MAX_PER_USER || count('service') >= MAX_PER_SERVICE) {
+  const others = [...running];
+  const ofUser = others.filter(({ user }) => user === entry.user).length;
+  const ofService = others.filter(({ service }) => service === entry.service).length;
+  if (ofUser >= MAX_PER_USER || ofService >= MAX_PER_SERVICE) {
     throw POSTPONED;
   }
   running.add(entry);
   await notify(job, device, keys).finally(() => running.delete(entry));
+}
+
+/** Runs a job. Only a device's newest job is retried for long, because a large backlog would block the topic. */
+async function runJob(job: RunContext, { data: device, message }: Change<TeamDevices>, keys: TeamPushKeys) {
+  try {
+    await notifyWithinLimits(job, device, keys);
+  } catch (error) {
+    if (message.delivery_count < MAX_DELIVERIES) {
+      throw error;
+    }
+    const [newest] = await job.sql`
+      SELECT message FROM team.devices WHERE user_id = ${device.user_id} AND endpoint = ${device.endpoint}`;
+    if (newest?.message === device.message) {
+      throw error;
+    }
+    console.warn(`push: skipped a notification for ${device.user_id}, because a newer one follows: ${error}`);
+  }
 }
 
 export async function sendPushes(db: Database, stopSignal: AbortSignal): Promise<void> {
@@ -108,6 +136,6 @@ export async function sendPushes(db: Database, stopSignal: AbortSignal): Promise
     retry: { maxAttempts: 1, maxBackoffMs: 1000 },
     onError: ({ error }) => error === POSTPONED || console.warn(`push: ${error}`),
     stopSignal,
-    onChange: (job, { data }) => notifyWithinLimits(job, data, keys),
+    onChange: (job, change) => runJob(job, change, keys),
   });
 }

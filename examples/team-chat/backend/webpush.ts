@@ -1,7 +1,8 @@
 // Posts a notification to a browser's push service. Users choose the URL, so nothing about it is trusted.
-import { lookup } from 'node:dns';
+import { ECDH } from 'node:crypto';
+import { resolve4, resolve6 } from 'node:dns/promises';
 import { request } from 'node:https';
-import { BlockList, type LookupFunction } from 'node:net';
+import { BlockList, isIP, type LookupFunction } from 'node:net';
 import { generateRequestDetails } from 'web-push';
 import type { TeamDevices, TeamPushKeys } from '../web/src/kalam';
 
@@ -9,6 +10,9 @@ import type { TeamDevices, TeamPushKeys } from '../web/src/kalam';
 const SERVICES = ['fcm.googleapis.com', 'updates.push.services.mozilla.com', '.push.apple.com', '.notify.windows.com'];
 /** The address at which a push service can contact you. */
 const CONTACT = process.env.PUSH_CONTACT || 'mailto:postmaster@example.org';
+if (!/^(mailto|https):/.test(CONTACT) || !URL.canParse(CONTACT)) {
+  throw new Error('set PUSH_CONTACT to a mailto: or https: URL, such as mailto:you@example.org');
+}
 
 /** Returns the entry of SERVICES for an endpoint, or undefined if the backend must not request it. */
 export function findService(endpoint: string): string | undefined {
@@ -19,6 +23,16 @@ export function findService(endpoint: string): string | undefined {
   return SERVICES.find((name) => (name.startsWith('.') ? url.hostname.endsWith(name) : url.hostname === name));
 }
 
+/** Returns true if a device's public key is a point of the curve. Otherwise, every encryption would fail. */
+export function isValidKey(key: string): boolean {
+  try {
+    ECDH.convertKey(key, 'prime256v1', 'base64url');
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 const PRIVATE = new BlockList();
 for (const range of `0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.168.0.0/16
   224.0.0.0/3 ::/127 fc00::/7 fe80::/9`.split(/\s+/)) {
@@ -26,15 +40,22 @@ for (const range of `0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/
   PRIVATE.addSubnet(address, Number(bits), address.includes(':') ? 'ipv6' : 'ipv4');
 }
 
-/** Resolves a name for the connection itself, because an earlier check could receive another address. */
-const lookupPublic: LookupFunction = (host, options, done) =>
-  lookup(host, { ...options, all: true }, (error, found) => {
-    if (error || found.some(({ address, family }) => PRIVATE.check(address, family === 6 ? 'ipv6' : 'ipv4'))) {
-      done(error ?? new Error(`${host} has a private address`), '');
-    } else {
-      done(null, options.all ? found : found[0].address, found[0].family);
-    }
-  });
+/**
+ * Resolves a name for the connection itself, because an earlier check could receive another address. Node runs only
+ * two calls of `dns.lookup` at once, so a user's slow names would delay all others.
+ */
+const lookupPublic: LookupFunction = async (host, options, done) => {
+  const results = await Promise.all([resolve4(host).catch(() => []), resolve6(host).catch(() => [])]);
+  const found = results.flat().map((address) => ({ address, family: isIP(address) }));
+  if (
+    found.length === 0 ||
+    found.some(({ address, family }) => PRIVATE.check(address, family === 6 ? 'ipv6' : 'ipv4'))
+  ) {
+    done(new Error(`${host} has no address, or a private one`), '');
+  } else {
+    done(null, options.all ? found : found[0].address, found[0].family);
+  }
+};
 
 /** Encrypts and posts a payload, and returns the HTTP status. Follows no redirect, and waits at most ten seconds. */
 export async function post(

@@ -8,11 +8,11 @@ CREATE FUNCTION team.find_push_key() RETURNS TEXT LANGUAGE sql SECURITY DEFINER 
   SELECT public_key FROM team.push_keys;
 $$;
 
--- The key includes the user, so a user who registers another's endpoint cannot replace or remove that registration.
--- `session_id` is the login that registered the device, and `message` is the last one to notify it of.
+-- The primary key includes the user, so a user who registers another's endpoint cannot replace that registration.
+-- `session_id` is the login that registered the device, and `message` is the id of its newest message.
 CREATE TABLE team.devices (
   user_id TEXT DEFAULT CURRENT_USER() REFERENCES team.people ON DELETE CASCADE,
-  endpoint TEXT CHECK (octet_length(endpoint) <= 850), -- A key can have 1,024 bytes.
+  endpoint TEXT CHECK (octet_length(endpoint) <= 850), -- A primary key can have 1,024 bytes.
   p256dh TEXT NOT NULL CHECK (p256dh ~ '^[A-Za-z0-9_-]{87}$'),
   auth TEXT NOT NULL CHECK (auth ~ '^[A-Za-z0-9_-]{22}$'),
   session_id TEXT NOT NULL CHECK (length(session_id) <= 100),
@@ -21,17 +21,28 @@ CREATE TABLE team.devices (
   PRIMARY KEY (user_id, endpoint)
 ) WITH (OWNER_COLUMN = 'user_id');
 
+-- Limits a user's registrations. A quota on `devices` would also charge the senders for their triggers' updates.
+CREATE TABLE team.registrations (
+  user_id TEXT PRIMARY KEY DEFAULT CURRENT_USER() REFERENCES team.people ON DELETE CASCADE, total INT NOT NULL DEFAULT 1
+) WITH (OWNER_COLUMN = 'user_id', USER_WRITES = '100 per day');
+
 -- Registers a device, and keeps the user's ten newest. A page repeats the call whenever it connects.
 CREATE FUNCTION team.add_device(url TEXT, public_key TEXT, secret TEXT, sid TEXT) RETURNS VOID
-LANGUAGE sql SECURITY DEFINER AS $$
-  SELECT FROM team.people WHERE id = CURRENT_USER FOR UPDATE; -- Concurrent calls could exceed the limit.
-  INSERT INTO team.devices (endpoint, p256dh, auth, session_id) VALUES (url, public_key, secret, sid)
-    ON CONFLICT (user_id, endpoint) DO UPDATE
-    SET p256dh = public_key, auth = secret, session_id = sid, since = excluded.since, message = NULL
-    WHERE (devices.p256dh, devices.auth, devices.session_id) <> (public_key, secret, sid);
-  DELETE FROM team.devices WHERE user_id = CURRENT_USER AND since NOT IN (
-    SELECT since FROM team.devices WHERE user_id = CURRENT_USER ORDER BY since DESC LIMIT 10);
-$$;
+LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+  IF auth.jwt() ->> 'token_id' IS NOT NULL THEN
+    RAISE 'an agent cannot register a device'; -- The device would outlast the agent's token.
+  ELSIF NOT EXISTS (SELECT FROM team.devices
+      WHERE user_id = CURRENT_USER AND endpoint = url AND (p256dh, auth, session_id) = (public_key, secret, sid)) THEN
+    -- This row's lock also keeps concurrent calls from exceeding ten devices.
+    INSERT INTO team.registrations DEFAULT VALUES ON CONFLICT (user_id) DO UPDATE SET total = registrations.total + 1;
+    INSERT INTO team.devices (endpoint, p256dh, auth, session_id) VALUES (url, public_key, secret, sid)
+      ON CONFLICT (user_id, endpoint) DO UPDATE
+      SET p256dh = public_key, auth = secret, session_id = sid, since = excluded.since, message = NULL;
+    DELETE FROM team.devices WHERE user_id = CURRENT_USER AND since NOT IN (
+      SELECT since FROM team.devices WHERE user_id = CURRENT_USER ORDER BY since DESC LIMIT 10);
+  END IF;
+END $$;
 GRANT EXECUTE ON FUNCTION team.find_push_key, team.add_device TO authenticated;
 
 CREATE TABLE team.mutes (

@@ -27,17 +27,19 @@ export interface Device {
 
 /**
  * The backend loads this script first. It sends all HTTPS connections to the service, whatever their host, but only
- * after the request's own name lookup. A name such as `10-0-0-1.push.apple.com` resolves to the address in it.
+ * after the request's own name lookup. A name such as `10-0-0-1.push.apple.com` resolves to the address in it, and
+ * `silent.push.apple.com` never resolves.
  */
 const divert = (port: number) => `
   const dns = require('node:dns'), net = require('node:net');
-  const lookup = dns.lookup;
-  dns.lookup = (host, options, done) => {
-    if (!/\\.(com|org)\\.?$/.test(host)) return lookup(host, options, done);
-    const label = host.split('.')[0];
-    const named = [label.replaceAll('-', '.'), label.replaceAll('-', ':')].filter(net.isIP);
-    done(null, ['142.250.0.1', ...named].map((address) => ({ address, family: net.isIP(address) })));
-  };
+  for (const family of [4, 6]) {
+    dns.promises['resolve' + family] = async (host) => {
+      const label = host.split('.')[0];
+      if (label === 'silent') await new Promise(() => {});
+      const all = ['142.250.0.1', label.replaceAll('-', '.'), label.replaceAll('-', ':')];
+      return all.filter((address) => net.isIP(address) === family);
+    };
+  }
   require('node:https').globalAgent.createConnection = (options, done) => {
     const connect = (error) => (error ? done(error) : done(null, net.connect(${port}, '127.0.0.1')));
     net.isIP(options.host) || !options.lookup ? connect() : options.lookup(options.host, { all: true }, connect);

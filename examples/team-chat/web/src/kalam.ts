@@ -166,6 +166,15 @@ export interface TeamReactionsNew {
   sender?: string;
 }
 
+export interface TeamRegistrations {
+  user_id: string;
+  total: number;
+}
+export interface TeamRegistrationsNew {
+  user_id?: string;
+  total?: number;
+}
+
 export interface TeamRooms {
   id: string;
   name: string | null;
@@ -212,6 +221,7 @@ export interface Schema {
   'team.presence': { row: TeamPresence; new: TeamPresenceNew; allowed: object };
   'team.push_keys': { row: TeamPushKeys; new: TeamPushKeysNew; allowed: object };
   'team.reactions': { row: TeamReactions; new: TeamReactionsNew; allowed: object };
+  'team.registrations': { row: TeamRegistrations; new: TeamRegistrationsNew; allowed: object };
   'team.rooms': { row: TeamRooms; new: TeamRoomsNew; allowed: object };
   'team.typing': { row: TeamTyping; new: TeamTypingNew; allowed: {
     INSERT: 'room';
@@ -282,6 +292,13 @@ declare global {
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
 export interface Queries {
+  '\n      SELECT message FROM team.devices WHERE user_id = $1 AND endpoint = $2': {
+    params: [string | null, string | null];
+    row: {
+      message: string | null;
+    };
+    table: 'team.devices';
+  };
   '\n    DELETE FROM team.devices WHERE user_id = $1 AND endpoint = $2 AND session_id = $3': {
     params: [string | null, string | null, string | null];
     row: never;
