@@ -10,9 +10,10 @@ import {
   type AgentRunnerRunRequest,
   type AgentRunnerStopRequest,
   createRunEventFinalizer,
+  type RouteInfo,
   ThreadAlreadyRunningError,
 } from '@copilotkit/runtime/v2';
-import type { Client } from '@kalamdb/client';
+import { type Client, KalamError } from '@kalamdb/client';
 import { Observable } from 'rxjs';
 import { Recorder } from './threads/recorder.js';
 import { type Run, ThreadStore } from './threads/store.js';
@@ -22,7 +23,20 @@ export interface KalamRunnerOptions {
   maxRunBytes?: number;
 }
 
+/** The number of runs, and of requests for events, that one user can have in progress in one process. */
+const MAX_STREAMS = 32;
+const THREAD_FULL = 'KA002';
+
+/** A hook for `onBeforeHandler`. CopilotKit's route `suggest` runs an agent in any thread, without a login or a runner. */
+export function rejectSuggestions({ route }: { route: RouteInfo }): void {
+  if (route.method === 'agent/suggest') {
+    throw new Response('Generated suggestions are disabled.', { status: 403 });
+  }
+}
+
 export class KalamRunner extends AgentRunner {
+  /** The users with requests or runs in progress. These share one store, which paces their statements. */
+  readonly #active = new Map<string, { store: ThreadStore; uses: number }>();
   readonly #client: Client;
   readonly #maxRunBytes: number;
 
@@ -42,7 +56,7 @@ export class KalamRunner extends AgentRunner {
   }
 
   run({ threadId, ownerId, agent, input }: AgentRunnerRunRequest): Observable<BaseEvent> {
-    const store = this.#storeOf(ownerId);
+    const { store, release } = this.#acquire(ownerId, MAX_STREAMS - 1); // The run's request needs a stream too.
     const run: Run = { id: crypto.randomUUID(), client_run: input.runId, status: 'running' };
     // The run starts now, and only once, however often the result is subscribed to.
     const begun = store.begin(run.id, threadId, input.runId, titleOf(input)).then((agentThread) => {
@@ -51,19 +65,21 @@ export class KalamRunner extends AgentRunner {
       }
       const recorder = new Recorder(store, run.id, { ...input, threadId }, this.#maxRunBytes);
       // After a failed write, the lease expires, and the readers end the run.
-      recorder.record(agent, agentThread).catch((error) => console.error(`could not record run ${run.id}: ${error}`));
+      recorder
+        .record(agent, agentThread)
+        .catch((error) => console.error(`could not record run ${run.id}: ${error}`))
+        .finally(release);
     });
-    begun.catch(() => {}); // A subscriber receives this error.
+    begun.catch(release); // A subscriber receives this error.
 
-    return observe(async function* (signal) {
+    return this.#observe(ownerId, Infinity, async function* (_, signal) {
       await begun;
       yield* eventsOf(store, threadId, run, signal);
     });
   }
 
   connect({ threadId, ownerId }: AgentRunnerConnectRequest): Observable<BaseEvent> {
-    const store = this.#storeOf(ownerId);
-    return observe(async function* (signal) {
+    return this.#observe(ownerId, MAX_STREAMS, async function* (store, signal) {
       // A call of a tool in the page ends a run, and its result starts the next one, so the list can grow meanwhile.
       const sent = new Set<string>();
       for (let runs = await store.runs(threadId); runs.length > 0 && !signal.aborted; ) {
@@ -77,20 +93,64 @@ export class KalamRunner extends AgentRunner {
   }
 
   async isRunning({ threadId, ownerId }: AgentRunnerIsRunningRequest): Promise<boolean> {
-    return await this.#storeOf(ownerId).isRunning(threadId);
+    const { store, release } = this.#acquire(ownerId, Infinity);
+    return await store.isRunning(threadId).finally(release);
   }
 
   async stop({ threadId, ownerId, runId }: AgentRunnerStopRequest): Promise<boolean> {
-    return await this.#storeOf(ownerId).requestStop(threadId, runId);
+    const { store, release } = this.#acquire(ownerId, 2 * MAX_STREAMS); // A user at the limit can still stop a run.
+    return await store.requestStop(threadId, runId).finally(release);
   }
 
-  #storeOf(user: string | undefined): ThreadStore {
+  /** Returns the user's store, which the caller must release. Throws if it already has `limit` uses. */
+  #acquire(user: string | undefined, limit: number) {
     if (!user) {
-      throw new Error(
-        "the request has no user, and a thread's id is never enough: pass identifyUser to CopilotRuntime",
-      );
+      throw new Error('the request has no user: pass identifyUser to CopilotRuntime');
     }
-    return new ThreadStore(this.#client, user);
+    const entry = this.#active.get(user) ?? { store: new ThreadStore(this.#client, user), uses: 0 };
+    if (entry.uses >= limit) {
+      throw new Error(`user "${user}" exceeds the limit of ${MAX_STREAMS} concurrent runs and requests`);
+    }
+    entry.uses++;
+    this.#active.set(user, entry);
+    const release = () => {
+      if (--entry.uses === 0) {
+        this.#active.delete(user);
+      }
+    };
+    return { store: entry.store, release };
+  }
+
+  /** Returns an observable of a generator's values. The signal aborts when the subscriber leaves. */
+  #observe(
+    user: string | undefined,
+    limit: number,
+    generate: (store: ThreadStore, signal: AbortSignal) => AsyncGenerator<BaseEvent>,
+  ): Observable<BaseEvent> {
+    return new Observable((subscriber) => {
+      const { store, release } = this.#acquire(user, limit);
+      const left = new AbortController();
+      async function forward() {
+        try {
+          for await (const event of generate(store, left.signal)) {
+            subscriber.next(event);
+          }
+        } catch (error) {
+          if (!(error instanceof KalamError && error.sqlstate === THREAD_FULL)) {
+            throw error;
+          }
+          // CopilotKit hides the text of an exception from the page.
+          subscriber.next({ type: 'RUN_ERROR', message: 'This thread is full. Start a new one.' } as BaseEvent);
+        }
+      }
+      forward()
+        .finally(release)
+        .then(
+          () => subscriber.complete(),
+          (error) => subscriber.error(error),
+        );
+      return () => left.abort();
+    });
   }
 }
 
@@ -120,21 +180,4 @@ async function* eventsOf(store: ThreadStore, threadId: string, run: Run, signal:
     yield started;
   }
   yield* finalizer.finalize({ interruptionMessage: 'The run was interrupted.' });
-}
-
-/** Returns an observable of a generator's values. The signal aborts when the subscriber leaves. */
-function observe(generate: (signal: AbortSignal) => AsyncGenerator<BaseEvent>): Observable<BaseEvent> {
-  return new Observable((subscriber) => {
-    const left = new AbortController();
-    async function forward() {
-      for await (const event of generate(left.signal)) {
-        subscriber.next(event);
-      }
-    }
-    forward().then(
-      () => subscriber.complete(),
-      (error) => subscriber.error(error),
-    );
-    return () => left.abort();
-  });
 }

@@ -1,10 +1,11 @@
 // Adds the runner of the CopilotKit guide to the application in copilotkit/, and runs it in two processes on a cluster.
 import assert from 'node:assert/strict';
-import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, type TestContext, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Auth, createClient } from '@kalamdb/client';
 import { build } from 'esbuild';
 import { buildPackages } from '../../../sdk/build.js';
@@ -21,7 +22,14 @@ const until = <T>(check: () => T | Promise<T>) => eventually(check, 60_000);
 const counted = (command: string, n: number) =>
   `Re ${command}:${Array.from({ length: n }, (_, i) => `\n\n ${i + 1}`).join('')}`;
 
-type Event = { type: string; delta?: string; code?: string; message?: string; input?: { messages: object[] } };
+type Event = {
+  type: string;
+  toolCallId?: string;
+  delta?: string;
+  code?: string;
+  message?: string;
+  input?: { messages: object[] };
+};
 
 const dir = makeTempDir();
 let nodes: Server[];
@@ -52,8 +60,8 @@ class Runtime {
   }
 
   /** Starts a run or, without messages, connects to a thread. `events` grows until `ended` resolves. */
-  open(user: string, threadId: string, messages?: object[]) {
-    const input = { threadId, runId: crypto.randomUUID(), messages: messages ?? [], tools: [], context: [], state: {} };
+  open(user: string, threadId: string, messages?: object[], runId: string = crypto.randomUUID()) {
+    const input = { threadId, runId, messages: messages ?? [], tools: [], context: [], state: {} };
     const events: Event[] = [];
     const read = async (response: Response) => {
       let rest = '';
@@ -73,6 +81,9 @@ class Runtime {
   ask = (user: string, thread: string, content: string) =>
     this.open(user, thread, [{ id: crypto.randomUUID(), role: 'user', content }]);
 
+  /** Returns the agent's counts of replies, which include the reply to this request. */
+  replies = async () => JSON.parse(textOf(await this.ask('monitor', 'monitor', 'replies').ended));
+
   stop = async (user: string, thread: string, body = {}) =>
     (await (await this.post(user, `stop/${thread}`, body)).json()).stopped;
 }
@@ -80,6 +91,8 @@ class Runtime {
 const textOf = (events: Event[]) =>
   events.map(({ type, delta }) => (type === 'TEXT_MESSAGE_CONTENT' ? delta : '')).join('');
 const endingOf = (events: Event[]) => [events.at(-1)?.type, events.at(-1)?.message];
+const promptsOf = (events: Event[]) =>
+  events.flatMap(({ input }) => input?.messages ?? []).map((message) => Object(message).content);
 const oneLine = (text: string) => text.replace(/\s+/g, ' ');
 const FINISHED = ['RUN_FINISHED', undefined];
 const INTERRUPTED = ['RUN_ERROR', 'The run was interrupted.'];
@@ -168,7 +181,7 @@ describe('CopilotKit', { skip: missing('copilotkit') }, () => {
     await first.send('weather 2000');
     await first.sees(counted('weather', 3));
     await first.page.reload();
-    await first.sees('You are in Oslo.');
+    await Promise.all([first.sees('You are in Oslo.'), first.sees(counted('weather', 3))]);
     const length = async ({ text }: typeof first) => /Re weather:[ \d]*/.exec(await text())![0].length;
     const before = await length(first);
     await until(async () => assert.ok((await length(first)) > before));
@@ -178,6 +191,8 @@ describe('CopilotKit', { skip: missing('copilotkit') }, () => {
     await second.button.click();
     const stored = await one.open('ann', 'browser').ended;
     assert.doesNotMatch(textOf(stored), / 2000/);
+    const count = (type: string) => stored.filter((event) => event.type === type).length;
+    assert.deepEqual([count('STEP_STARTED'), count('STEP_FINISHED')], [3, 3]);
     const stopped = /Re weather.*/s.exec(textOf(stored))![0];
     await Promise.all([first.sees(stopped), second.sees(stopped)]);
     await second.send('more 2');
@@ -233,31 +248,104 @@ describe('CopilotKit', { skip: missing('copilotkit') }, () => {
     assert.deepEqual([follower.events, await two.open('ann', 'failover').ended], [run.events, run.events]);
   });
 
-  test('a run that fails or is too large ends with an error, and keeps its prompt', async () => {
-    assert.deepEqual(endingOf(await one.ask('ann', 'errors', 'throw').ended), ['RUN_ERROR', 'The agent has failed.']);
-    assert.match((await one.ask('ann', 'errors', 'flood 5').ended).at(-1)!.message!, /exceeded its limit/);
-    assert.match((await one.ask('ann', 'errors', 'x'.repeat(4_000_001)).ended).at(-1)!.message!, /exceeded its limit/);
-    assert.deepEqual(endingOf(await one.ask('ann', 'errors', '\0 1').ended), FINISHED);
-    const prompts = (await two.open('ann', 'errors').ended).flatMap(({ input }) => input?.messages ?? []);
-    assert.deepEqual(
-      prompts.map((message) => Object(message).content),
-      ['throw', 'flood 5', '\0 1'],
-    );
+  test('a stall of all servers for longer than the lease does not end a run', async () => {
+    const run = one.ask('ann', 'stall', 'count 100');
+    const follower = await run.reaches(1).then(() => two.open('ann', 'stall'));
+    await follower.reaches(2);
+    // The writer resumes last, so that a reader finds the lease expired.
+    const signalServers = (signal: NodeJS.Signals) => nodes.forEach((node) => process.kill(node.pid, signal));
+    one.process.kill('SIGSTOP');
+    signalServers('SIGSTOP');
+    await sleep(7000); // exceeds the lease and its grace period
+    signalServers('SIGCONT');
+    await untilHealthy(nodes).finally(() => one.process.kill('SIGCONT'));
+    assert.deepEqual([endingOf(await follower.ended), follower.text()], [FINISHED, counted('count', 100)]);
+  });
+
+  test('a run that fails or is too large ends with an error, and the thread continues', async () => {
+    const messages: object[] = []; // A page sends the whole conversation.
+    async function send(content: string) {
+      messages.push({ id: `\0${messages.length}`, role: 'user', content });
+      return endingOf(await one.open('ann', 'errors', messages).ended);
+    }
+    const tooLarge = ['RUN_ERROR', 'The run exceeded its limit of 4000000 bytes.'];
+    assert.deepEqual(await send('throw'), ['RUN_ERROR', 'The agent has failed.']);
+    assert.deepEqual(await send('retry'), ['RUN_ERROR', 'The first attempt has failed.']);
+    assert.deepEqual(await send('flood 2000'), tooLarge);
+    await until(async () => assert.equal((await one.replies()).open, 1));
+    assert.deepEqual(await send('x'.repeat(4_000_001)), tooLarge);
+    assert.deepEqual(await send('\0 1'), FINISHED);
+    const stored = promptsOf(await two.open('ann', 'errors').ended);
+    assert.deepEqual(stored, ['throw', 'retry', 'flood 2000', 'This message was too large to store.', '\0 1']);
+
+    await (await admin()).ok("EXECUTE AS USER 'app-ann' (UPDATE agui.runs SET bytes = 5e6 WHERE thread = 'errors')");
+    assert.deepEqual(await send('more'), ['RUN_ERROR', 'This thread is full. Start a new one.']);
+  });
+
+  test("the result of a page's tool is stored after a placeholder, and only once", async () => {
+    const { toolCallId } = (await one.ask('ann', 'tool', 'forward').ended).find((event) => event.toolCallId)!;
+    for (const content of ['Oslo', 'Bergen']) {
+      await one.open('ann', 'tool', [{ id: content, role: 'tool', toolCallId, content }]).ended;
+    }
+    assert.deepEqual(promptsOf(await two.open('ann', 'tool').ended), ['forward', 'Oslo']);
+  });
+
+  test('a stop can precede its run', async () => {
+    const stopped = two.stop('ann', 'early', { runId: 'late' });
+    await sleep(300); // lets the stop find no run
+    const run = one.open('ann', 'early', [{ id: '1', role: 'user', content: 'count 2000' }], 'late');
+    assert.deepEqual([await stopped, endingOf(await run.ended)], [true, FINISHED]);
+  });
+
+  test('the agent does not start if its prompt cannot be stored, and a write can be repeated', async () => {
+    const db = await admin();
+    await db.all("CREATE USER 'app-max'; ALTER USER 'app-max' SET STORAGE LIMIT '100 kB'");
+    const { started } = await one.replies();
+    assert.deepEqual(endingOf(await one.ask('max', 'full', `count 1 ${'x'.repeat(200_000)}`).ended), INTERRUPTED);
+    assert.equal((await one.replies()).started, started + 1);
+
+    const id = crypto.randomUUID();
+    const value = (query: string) => db.value(`EXECUTE AS USER 'app-max' (SELECT ${query})`);
+    const repeat = async (call: string) => assert.equal(await value(call), await value(call));
+    await repeat(`agui.begin('${id}', 'twice', 'run', 'title')`);
+    await assert.rejects(value(`agui.append('${id}', 1, '[]', '[]', false)`), /has ended/); // as after a restore
+    await repeat(`agui.append('${id}', 0, '[]', '[]', true)`);
+    assert.equal(await value(`count(*)::int FROM agui.batches WHERE run = '${id}'`), 1);
+  });
+
+  test("a user's concurrent requests are limited, and each is released at its end", async () => {
+    for (const thread of ['first', 'second']) {
+      const run = one.ask('greedy', thread, 'count 2000');
+      await run.reaches(1);
+      const followers = Array.from({ length: 32 }, () => one.open('greedy', thread));
+      await until(() => assert.ok(followers.every(({ events }) => events.length > 0)));
+      assert.equal(followers.filter(({ events }) => events[0].type === 'RUN_STARTED').length, 30);
+      assert.deepEqual(endingOf(await one.ask('ann', 'modest', 'count 1').ended), FINISHED);
+      assert.equal(await one.stop('greedy', thread), true);
+      await Promise.all([run, ...followers].map(({ ended }) => ended));
+    }
   });
 
   test("another user can neither read nor stop a thread, nor reach the agent's memory of it", async () => {
+    assert.equal(textOf(await one.ask('ann', 't-17', 'id').ended), 't-17');
+    const input = { threadId: 't-17', runId: 'run', messages: [], tools: [], context: [], state: {} };
+    assert.equal((await one.post('', 'suggest', input)).status, 403);
+
     const agentThread = textOf(await one.ask('ann', 'private', 'id').ended);
     const run = one.ask('ann', 'private', 'count 2000');
     await run.reaches(1);
-    for (const user of ['bob', 'bob']) {
+    for (const situation of ['without an account', 'with an account']) {
       assert.deepEqual(
-        [await two.open(user, 'private').ended.then(textOf), await two.stop(user, 'private')],
-        ['', false],
+        [await two.open('bob', 'private').ended, await two.stop('bob', 'private')],
+        [[], false],
+        situation,
       );
       for (const thread of [agentThread, 'private']) {
-        assert.notEqual(textOf(await two.ask(user, thread, 'id').ended), agentThread);
+        const own = textOf(await two.ask('bob', thread, 'id').ended);
+        assert.match(own, /^[\da-f-]{36}$/);
+        assert.notEqual(own, agentThread);
       }
-      await (await admin()).ok(`EXECUTE AS USER 'app-${user}' (DELETE FROM agui.threads WHERE true)`);
+      await (await admin()).ok("EXECUTE AS USER 'app-bob' (DELETE FROM agui.threads WHERE true)");
     }
     assert.ok(!(await two.post('', 'stop/private', {})).ok);
     assert.equal(await two.stop('ann', 'private', { runId: 'another' }), false);
@@ -315,12 +403,12 @@ describe('CopilotKit', { skip: missing('copilotkit') }, () => {
     await client.query("DELETE FROM agui.threads WHERE id = 'deleted'");
     assert.deepEqual([endingOf(await run.ended), await two.open('eve', 'deleted').ended], [INTERRUPTED, []]);
 
+    const search = () => spawnSync('grep', ['-rqF', prompt.content, ...nodes.map((node) => node.dir)]).status;
+    assert.equal(search(), 0);
     await db.ok("DROP USER 'app-eve' IMMEDIATELY");
     await until(async () => assert.ok(await db.value('SELECT done_at FROM system.erasures')));
     assert.deepEqual(await two.open('eve', 'mine').ended, []);
     assert.equal((await two.ask('eve', 'mine', 'again').ended).at(-1)!.type, 'RUN_ERROR');
-    await until(() =>
-      assert.throws(() => execFileSync('grep', ['-rqF', prompt.content, ...nodes.map((node) => node.dir)])),
-    );
+    await until(() => assert.equal(search(), 1));
   });
 });

@@ -1,42 +1,52 @@
 // Runs an agent, and stores its events in batches.
+import { createHash } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { AbstractAgent, BaseEvent, Message, RunAgentInput } from '@ag-ui/client';
 import { createRunEventFinalizer, type FinalizeRunOptions } from '@copilotkit/runtime/v2';
 import { RENEW_MS, type ThreadStore } from './store.js';
 
 const BATCH_MS = 50; // Otherwise, each token would become a commit.
+const SHORT_BYTES = 10_000; // If a request is too large, its messages above this size lose their content.
 
-type Fields = { type: string; messageId?: string; parentMessageId?: string; toolCallId?: string; messages?: Message[] };
-
-const isTerminal = ({ type }: Fields) => type === 'RUN_FINISHED' || type === 'RUN_ERROR';
-
-/** Returns the keys of the user's messages, the calls and the results that an event adds to its thread. */
-function keysOf({ type, toolCallId, messages = [] }: Fields): string[] {
-  if (type === 'TOOL_CALL_START' || type === 'TOOL_CALL_RESULT') {
-    return [`${type === 'TOOL_CALL_START' ? 'call' : 'result'}:${toolCallId}`];
-  }
-  return messages.flatMap((message) => {
-    const calls = message.role === 'assistant' ? (message.toolCalls ?? []) : [];
-    return message.role === 'tool' ? [`result:${message.toolCallId}`] : calls.map(({ id }) => `call:${id}`);
-  });
+interface EventFields {
+  type: string;
+  toolCallId?: string;
+  content?: unknown;
+  stepName?: string;
+  subagentRunId?: string;
+  messages?: Message[];
 }
 
-/**
- * Returns the messages of a request that the thread lacks, and adds their keys to `known`. A page sends the whole
- * conversation, and can forge any of it. Only the user's own words, and the results of open calls, become history.
- */
-function takeNewMessages(messages: Message[], known: Set<string>): Message[] {
-  return messages.filter((message) => {
-    const key = message.role === 'tool' ? `result:${message.toolCallId}` : `user:${message.id}`;
-    const isOwn = message.role === 'user' || (message.role === 'tool' && known.has(`call:${message.toolCallId}`));
-    return isOwn && !known.has(key) && known.add(key);
+const isTerminal = ({ type }: EventFields) => type === 'RUN_FINISHED' || type === 'RUN_ERROR';
+/** Some agents emit this result for a tool of the page, which then sends the real one. */
+const isPlaceholder = ({ content }: { content?: unknown }) => content === 'Forwarded to client';
+const sizeOf = (value: object) => Buffer.byteLength(JSON.stringify(value));
+/** Keys are hashes, because an id can have any length and any characters. */
+const keyOf = (kind: 'user' | 'call' | 'result', id?: string) =>
+  createHash('sha256').update(`${kind}:${id}`).digest('base64').slice(0, 20);
+
+/** Returns the keys of the calls and the results in an event. */
+function keysOf({ type, toolCallId, messages = [] }: EventFields): string[] {
+  if (type === 'TOOL_CALL_START' || type === 'TOOL_CALL_RESULT') {
+    return [keyOf(type === 'TOOL_CALL_START' ? 'call' : 'result', toolCallId)];
+  }
+  return messages.flatMap((message) => {
+    if (message.role === 'tool') {
+      return isPlaceholder(message) ? [] : [keyOf('result', message.toolCallId)];
+    }
+    return message.role === 'assistant' ? (message.toolCalls ?? []).map(({ id }) => keyOf('call', id)) : [];
   });
 }
 
 export class Recorder {
   readonly #finalizer = createRunEventFinalizer();
+  /** The events that would close the open steps, which CopilotKit's finalizer does not track. */
+  readonly #openSteps = new Map<string, BaseEvent>();
   #pending: BaseEvent[] = [];
-  #keys: string[] = [];
+  #knownKeys = new Set<string>();
+  #pendingKeys: string[] = [];
+  #position = 0;
+  #renewedAt = -Infinity;
   #bytes = 0;
   #hasEnded = false;
 
@@ -47,15 +57,14 @@ export class Recorder {
     private readonly maxBytes: number,
   ) {}
 
-  /** Runs the agent in its own thread, until it ends, is stopped or exceeds the limit. Rejects if a write fails. */
+  /** Runs the agent with `agentThread` as its thread id, and records it to its end. Rejects if a write fails. */
   async record(agent: AbstractAgent, agentThread: string): Promise<void> {
-    const { threadId, runId } = this.input;
-    const known = await this.store.keys(threadId);
-    const count = known.size;
-    const messages = takeNewMessages(this.input.messages, known);
-    // The request's other fields can contain credentials, so they are not stored.
-    const input = { threadId, runId, messages, tools: [], context: [], state: {}, forwardedProps: {} };
-    this.#add({ type: 'RUN_STARTED', threadId, runId, input } as BaseEvent, [...known].slice(count));
+    this.#knownKeys = await this.store.keys(this.input.threadId);
+    this.#addRequest();
+    // The agent must have no effect unless its prompt is stored, and this process still has the lease.
+    if (!(await this.#flush())) {
+      return;
+    }
 
     let isAgentRunning = !this.#hasEnded;
     if (isAgentRunning) {
@@ -71,11 +80,55 @@ export class Recorder {
         );
     }
     try {
-      await this.#write();
+      do {
+        await sleep(BATCH_MS);
+      } while (await this.#flush());
     } finally {
       this.#hasEnded = true;
       if (isAgentRunning) {
         agent.abortRun();
+        void agent.detachActiveRun(); // An agent that ignores the abort would keep accumulating its messages.
+      }
+    }
+  }
+
+  /**
+   * Adds the first event, with the messages that the thread lacks. A page sends the whole conversation, and can forge
+   * any of it. Only the user's own words, and the results of open calls, become history.
+   */
+  #addRequest(): void {
+    const { threadId, runId } = this.input;
+    const added: Message[] = [];
+    for (const message of this.input.messages) {
+      const isResult = message.role === 'tool' && this.#knownKeys.has(keyOf('call', message.toolCallId));
+      const key = isResult ? keyOf('result', message.toolCallId) : keyOf('user', message.id);
+      if ((isResult || message.role === 'user') && !this.#knownKeys.has(key)) {
+        this.#addKeys([key]);
+        added.push(message);
+      }
+    }
+
+    // The request's other fields can contain credentials, so they are not stored.
+    const input = { threadId, runId, messages: added, tools: [], context: [], state: {}, forwardedProps: {} };
+    const started = { type: 'RUN_STARTED', threadId, runId, input } as BaseEvent;
+    const isTooLarge = sizeOf(started) > this.maxBytes;
+    if (isTooLarge) {
+      const content = 'This message was too large to store.';
+      input.messages = added.map((message) =>
+        sizeOf(message) > SHORT_BYTES ? ({ ...message, content } as Message) : message,
+      );
+    }
+    this.#add(started);
+    if (isTooLarge) {
+      this.#endAtLimit();
+    }
+  }
+
+  #addKeys(keys: string[]): void {
+    for (const key of keys) {
+      if (!this.#knownKeys.has(key)) {
+        this.#knownKeys.add(key);
+        this.#pendingKeys.push(key);
       }
     }
   }
@@ -83,64 +136,72 @@ export class Recorder {
   /** Adds an event of the agent. The run has already started, and has the page's ids. */
   #receive(event: BaseEvent): void {
     const { threadId, runId } = this.input;
-    if (event.type === 'RUN_STARTED') {
-      // An agent may run several times in a row, which is recorded as one run.
-      this.#pending = this.#pending.filter((earlier) => !isTerminal(earlier));
-    } else {
-      this.#add(event.type === 'RUN_FINISHED' ? { ...event, threadId, runId } : event, keysOf(event as Fields));
-    }
-  }
-
-  #add(event: BaseEvent, keys: string[]): void {
     if (this.#hasEnded) {
       return;
     }
+    if (event.type === 'RUN_STARTED') {
+      // An agent may run several times in a row, which is recorded as one run.
+      this.#pending = this.#pending.filter((earlier) => !isTerminal(earlier));
+    } else if (event.type !== 'TOOL_CALL_RESULT' || !isPlaceholder(event as EventFields)) {
+      this.#add(event.type === 'RUN_FINISHED' ? { ...event, threadId, runId } : event);
+      this.#hasEnded ||= event.type === 'RUN_ERROR'; // An error can leave messages open, so no run can follow it.
+    }
+  }
+
+  #add(event: BaseEvent): void {
     // The agent's client may change an event later, so this stores a copy.
     const json = JSON.stringify(event);
     this.#bytes += Buffer.byteLength(json);
     if (this.#bytes > this.maxBytes) {
-      this.#end({ interruptionMessage: `The run exceeded its limit of ${this.maxBytes} bytes.` });
+      this.#endAtLimit();
       return;
     }
     this.#pending.push(JSON.parse(json));
-    this.#keys.push(...keys);
+    this.#addKeys(keysOf(event as EventFields));
     if (!isTerminal(event)) {
       this.#finalizer.observe(event);
     }
+
+    const { type, stepName, subagentRunId } = event as EventFields;
+    const step = `${subagentRunId}:${stepName}`;
+    if (type === 'STEP_STARTED') {
+      this.#openSteps.set(step, { type: 'STEP_FINISHED', stepName, subagentRunId } as BaseEvent);
+    } else if (type === 'STEP_FINISHED') {
+      this.#openSteps.delete(step);
+    }
   }
 
-  /** Closes the open messages and calls, unless the agent has ended its run itself. */
+  #endAtLimit(): void {
+    this.#end({ interruptionMessage: `The run exceeded its limit of ${this.maxBytes} bytes.` });
+  }
+
+  /** Closes the open steps, messages and calls, unless the agent has ended its run itself. */
   #end(options: FinalizeRunOptions): void {
     if (!this.#hasEnded && !this.#pending.some(isTerminal)) {
       const closing = this.#finalizer.finalize({ ...options, protocolVersion: this.input.protocolVersion });
-      this.#pending.push(...closing);
-      this.#keys.push(...closing.flatMap((event) => keysOf(event as Fields)));
+      this.#pending.push(...this.#openSteps.values(), ...closing);
+      this.#addKeys(closing.flatMap((event) => keysOf(event as EventFields)));
     }
     this.#hasEnded = true;
   }
 
-  /** Stores the pending events until the last one, and meanwhile renews the lease. */
-  async #write(): Promise<void> {
-    let renewedAt = -Infinity;
-    for (let position = 0; ; await sleep(BATCH_MS)) {
-      // A page starts its next run as soon as it receives a terminal event, so that event commits with the run's end.
-      const isLast = this.#hasEnded;
-      const held = isLast ? -1 : this.#pending.findIndex(isTerminal);
-      const events = this.#pending.splice(0, held < 0 ? Infinity : held);
-      if (events.length === 0 && performance.now() - renewedAt < RENEW_MS) {
-        continue;
-      }
-
-      renewedAt = performance.now();
-      const batch = events.length > 0 ? JSON.stringify(events) : null;
-      const mustStop = await this.store.append(this.run, position, batch, this.#keys.splice(0), isLast);
-      position += batch ? 1 : 0;
-      if (isLast) {
-        return;
-      }
-      if (mustStop) {
-        this.#end({ stopRequested: true });
-      }
+  /** Stores the pending events, or renews the lease if that is due. Returns false after the run's last event. */
+  async #flush(): Promise<boolean> {
+    // A page starts its next run as soon as it receives a terminal event, so that event commits with the run's end.
+    const isLast = this.#hasEnded;
+    const terminalIndex = isLast ? -1 : this.#pending.findIndex(isTerminal);
+    const events = this.#pending.splice(0, terminalIndex < 0 ? Infinity : terminalIndex);
+    if (events.length === 0 && performance.now() - this.#renewedAt < RENEW_MS) {
+      return true;
     }
+
+    this.#renewedAt = performance.now();
+    const batch = events.length > 0 ? JSON.stringify(events) : null;
+    const mustStop = await this.store.append(this.run, this.#position, batch, this.#pendingKeys.splice(0), isLast);
+    this.#position += batch ? 1 : 0;
+    if (mustStop) {
+      this.#end({ stopRequested: true });
+    }
+    return !isLast;
   }
 }

@@ -10,6 +10,12 @@ const LEASE_SECONDS = 4;
 /** An expired lease must stay expired for this long, so that its process can renew it after an outage of the database. */
 const GRACE_MS = 2500;
 const POLL_MS = 500;
+/** A longer time between two reads indicates an outage, during which the lease could not be renewed either. */
+const STALL_MS = 1500;
+/** A new run has no row until the previous run's lease has expired, so a stop waits this long for it. */
+const BEGIN_MS = 10_000;
+/** The interval between one user's statements, because all users share the rate limit of the client's account. */
+const PACE_MS = 5;
 const RETRY_MS = 250;
 const OUTAGE_MS = 60_000;
 const BATCHES_PER_READ = 200;
@@ -37,8 +43,7 @@ const hasState = (error: unknown, sqlstate: string) => error instanceof KalamErr
 const isTransient = (error: unknown) => error instanceof KalamError && (error.retryable || (error.status ?? 0) >= 500);
 
 export class ThreadStore {
-  /** The number of failed attempts, by which a reader detects an outage. */
-  #failures = 0;
+  #nextStatementAt = 0;
 
   constructor(
     private readonly client: Client,
@@ -51,13 +56,15 @@ export class ThreadStore {
   async #retry<T>(statement: string, params: unknown[] = []): Promise<T[]> {
     const deadline = performance.now() + OUTAGE_MS;
     while (true) {
+      const wait = Math.max(0, this.#nextStatementAt - performance.now());
+      this.#nextStatementAt = performance.now() + wait + PACE_MS;
+      await sleep(wait);
       try {
         return await this.client.sql<T>(statement, params);
       } catch (error) {
         if (!isTransient(error) || performance.now() > deadline) {
           throw error;
         }
-        this.#failures++;
       }
       await sleep(RETRY_MS);
     }
@@ -87,11 +94,21 @@ export class ThreadStore {
     return (await this.#rows(query, thread, LEASE_SECONDS)).length > 0;
   }
 
-  /** Requests that the thread's run stops, if it has the page's id or that is undefined. Returns false if none does. */
+  /** Requests a stop of the thread's active run. If `clientRun` is set, the run must have that id, and may still begin. */
   async requestStop(thread: string, clientRun?: string): Promise<boolean> {
-    const statement = `UPDATE agui.runs SET stopping = true
-      WHERE thread = $1 AND status = 'running' AND client_run = coalesce($2, client_run) RETURNING id`;
-    return (await this.#rows(statement, thread, clientRun ?? null)).length > 0;
+    const deadline = performance.now() + (clientRun === undefined ? 0 : BEGIN_MS);
+    while (true) {
+      const run = (await this.runs(thread)).findLast(({ client_run }) => client_run === (clientRun ?? client_run));
+      if (run) {
+        // The statement names the run, so that a retry cannot stop the next one.
+        const statement = "UPDATE agui.runs SET stopping = true WHERE id = $1 AND status = 'running' RETURNING id";
+        return (await this.#rows(statement, run.id)).length > 0;
+      }
+      if (performance.now() >= deadline) {
+        return false;
+      }
+      await sleep(POLL_MS);
+    }
   }
 
   /**
@@ -162,10 +179,11 @@ export class ThreadStore {
     return row.must_stop;
   }
 
-  /** Yields the stored batches of a run, and then the new ones, until the run has ended or is deleted, or `signal`. */
+  /** Yields the stored batches of a run, and then the new ones, until the run ends or is deleted, or `signal` aborts. */
   async *follow(run: string, signal: AbortSignal): AsyncGenerator<Update> {
     let position = 0;
-    let expiry: { since: number; renewedAt: string; failures: number } | undefined;
+    let expiredSince = Infinity;
+    let readAt = performance.now();
     let changes: ReturnType<ThreadStore['watchRun']> | undefined;
     try {
       while (!signal.aborted) {
@@ -182,9 +200,11 @@ export class ThreadStore {
           return;
         }
 
-        if (expiry?.renewedAt !== update.renewed_at || expiry.failures !== this.#failures || !update.is_expired) {
-          expiry = { since: performance.now(), renewedAt: update.renewed_at, failures: this.#failures };
-        } else if (performance.now() - expiry.since > GRACE_MS) {
+        const now = performance.now();
+        const hasStalled = now - readAt > STALL_MS;
+        readAt = now;
+        expiredSince = update.is_expired && !hasStalled ? Math.min(expiredSince, now) : Infinity;
+        if (now - expiredSince > GRACE_MS) {
           await this.#interrupt(run, update.renewed_at);
         }
         changes ??= this.watchRun(run);

@@ -1,12 +1,15 @@
 // An existing CopilotKit application: its login, and an agent that follows the words of the newest message.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { AbstractAgent, type BaseEvent, type RunAgentInput } from '@ag-ui/client';
-import { from, type Observable } from 'rxjs';
+import { finalize, from, type Observable } from 'rxjs';
 
 export async function sessionOf(request: Request): Promise<{ userId: string } | undefined> {
   const userId = /\buser=([^;]+)/.exec(request.headers.get('cookie') ?? '')?.[1];
   return userId ? { userId } : undefined;
 }
+
+/** The number of replies that have started, and of those that are still being generated. */
+const replies = { started: 0, open: 0 };
 
 /** Yields the events of a reply. It ignores `abortRun`, as some agents do. */
 async function* reply({ threadId, runId, messages }: RunAgentInput): AsyncGenerator<object> {
@@ -19,17 +22,28 @@ async function* reply({ threadId, runId, messages }: RunAgentInput): AsyncGenera
   }
 
   yield { type: 'RUN_STARTED', threadId, runId };
-  if (command === 'weather' || command === 'locate') {
+  if (command === 'retry') {
+    yield { type: 'TEXT_MESSAGE_START', messageId: `failed-${runId}`, role: 'assistant' };
+    yield { type: 'RUN_ERROR', message: 'The first attempt has failed.' };
+    yield { type: 'RUN_STARTED', threadId, runId };
+  }
+  yield { type: 'STEP_STARTED', stepName: 'reply' };
+  if (['weather', 'locate', 'forward'].includes(command)) {
     yield { type: 'TOOL_CALL_START', toolCallId, toolCallName: command, parentMessageId: `caller-${runId}` };
     yield { type: 'TOOL_CALL_ARGS', toolCallId, delta: '{}' };
     yield { type: 'TOOL_CALL_END', toolCallId };
   }
-  if (command === 'weather') {
-    yield { type: 'TOOL_CALL_RESULT', toolCallId, messageId: `result-${runId}`, content: 'Sunny' };
+  if (command === 'weather' || command === 'forward') {
+    const content = command === 'weather' ? 'Sunny' : 'Forwarded to client';
+    yield { type: 'TOOL_CALL_RESULT', toolCallId, messageId: `result-${runId}`, content };
   }
   if (command !== 'locate') {
     yield { type: 'TEXT_MESSAGE_START', messageId, role: 'assistant' };
-    const openings: Record<string, string> = { result: `You are in ${content}.`, id: threadId };
+    const openings: Record<string, string> = {
+      result: `You are in ${content}.`,
+      id: threadId,
+      replies: JSON.stringify(replies),
+    };
     yield say(openings[command] ?? `Re ${command}:`);
     for (let n = 1; n <= Number(count); n++) {
       await sleep(100); // imitates a model
@@ -38,12 +52,15 @@ async function* reply({ threadId, runId, messages }: RunAgentInput): AsyncGenera
     }
     yield { type: 'TEXT_MESSAGE_END', messageId };
   }
+  yield { type: 'STEP_FINISHED', stepName: 'reply' };
   yield { type: 'RUN_FINISHED', threadId, runId };
 }
 
 class Scripted extends AbstractAgent {
   run(input: RunAgentInput) {
-    return from(reply(input)) as Observable<BaseEvent>;
+    replies.started++;
+    replies.open++;
+    return (from(reply(input)) as Observable<BaseEvent>).pipe(finalize(() => replies.open--));
   }
 }
 
