@@ -204,9 +204,13 @@ test('the pending messages of all groups and their logs are restored', { tier: '
   );
   await receive(target, 'idle', 15);
 
-  const files = readdirSync(backup, { recursive: true, encoding: 'utf8' });
-  rmSync(`${backup}/${files.find((name) => name.endsWith('/data/log'))}`, { recursive: true });
-  assert.match(await run(target, restore), /logs up to 2.* cannot be used, because that of group [12] is missing/);
+  // A group may still write the last file of its log, which would turn the missing log into one with a gap.
+  const copy = `${backups}/without_log`;
+  await eventually(async () => cpSync(backup, copy, { recursive: true }));
+  const files = readdirSync(copy, { recursive: true, encoding: 'utf8' });
+  rmSync(`${copy}/${files.find((name) => name.endsWith('/data/log'))}`, { recursive: true });
+  const message = await run(target, restore.replace(backup, copy));
+  assert.match(message, /logs up to 2.* cannot be used, because that of group [12] is missing/);
   await root.ok('DROP NAMESPACE q CASCADE');
 });
 
