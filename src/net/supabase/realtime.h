@@ -22,6 +22,8 @@
 
 #define KL_NET__REALTIME_ARENA_BYTES ((size_t)4 << 20) /* memory for handling one message */
 #define KL_NET__HANDOVER_MS 2000 /* time for replacing the subscriptions of a channel whose caller has changed */
+#define KL_NET__CONFIRMED "is_confirmed" /* marks a join that the server repeats for a channel that awaited its token */
+#define KL_NET__ANON_DENIED "permission denied for the role anon; log in, or set supabase.public_access"
 
 /* Upper bounds of the bytes that each sender has in a socket's output queue. Empty while that queue is empty. */
 struct kl_net__senders {
@@ -60,7 +62,16 @@ struct kl_net__channel {
     struct kl_net__caller caller;
     struct kl_net__usage usage;            /* counts this channel */
     char *topic, *join_ref, *ref, *config; /* owned copies from the join; all but the topic are JSON or empty */
-    enum { KL_NET__CHANNEL_JOINING, KL_NET__CHANNEL_JOINED, KL_NET__CHANNEL_ENDED } state;
+    enum {
+        KL_NET__CHANNEL_AWAITS_TOKEN, /* has no caller, room or subscription, and is replaced when its token arrives */
+        KL_NET__CHANNEL_JOINING,
+        KL_NET__CHANNEL_JOINED,
+        KL_NET__CHANNEL_ENDED,
+    } state;
+    bool is_confirmed;            /* the client has received the response to its join */
+    struct kl_buf early_messages; /* those that have preceded the token, each with a length prefix */
+    struct kl_delayed failure;    /* see kl_net__channel_fail_later */
+    const char *failure_reason;   /* static */
 
     struct kl_net__binding *bindings; /* owned */
     size_t n_bindings;
@@ -111,8 +122,8 @@ bool kl_net__socket_accepts(struct kl_net__socket *s, size_t bytes);
 void kl_net__socket_reply(struct kl_net__socket *s, const struct kl_phoenix_message *to, struct kl_slice response);
 /* Responds to a message with the status error. */
 void kl_net__socket_reject(struct kl_net__socket *s, const struct kl_phoenix_message *to, const char *reason);
-/* Reports an error for the channel of `join`, after which the client joins again. */
-void kl_net__socket_request_rejoin(struct kl_net__socket *s, const struct kl_phoenix_message *join, const char *reason);
+/* Rejects a join for which no channel exists. If its client has already received a response, it must join again. */
+void kl_net__socket_reject_join(struct kl_net__socket *s, const struct kl_phoenix_message *join, const char *reason);
 /* Returns the topic and the references of the channel's join, which are borrowed. */
 struct kl_phoenix_message kl_net__channel_join_message(const struct kl_net__channel *c);
 /* Sends a `system` message. */
@@ -121,6 +132,8 @@ void kl_net__channel_notify(struct kl_net__channel *c, const char *extension, co
 void kl_net__channel_end(struct kl_net__channel *c);
 /* Ends a channel with an error, after which the client joins again. */
 void kl_net__channel_fail(struct kl_net__channel *c, const char *reason);
+/* Does the same after a delay, which replaces that of an earlier call. `reason` must be static. */
+void kl_net__channel_fail_later(struct kl_net__channel *c, int64_t delay_ms, const char *reason);
 /* Ends a channel permanently. `reason` is NULL if the client has requested that. */
 void kl_net__channel_close(struct kl_net__channel *c, const char *reason);
 /* Takes ownership of a new login, and sets has_new_caller if the subscriptions must be replaced. */
@@ -164,6 +177,8 @@ void kl_net__outbox_close(struct kl_net__outbox *o);
 /* ==== realtime_channel.c ==== */
 /* Adds a channel to the socket, and responds to the join once it receives changes. Takes ownership of the login. */
 void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_net__caller caller);
+/* Responds to a join whose client has not sent its user's token yet, and adds a channel that waits for that. */
+void kl_net__channel_await_token(struct kl_net__socket *s, const struct kl_phoenix_message *m);
 /* Replaces the caller without losing a change. Takes ownership of the login. */
 void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller);
 /* Completes the join, or replaces the subscriptions of an earlier caller, unless some have not started yet. */

@@ -8,6 +8,7 @@
 
 #define CHANNELS_MAX 100
 #define CONFIG_BYTES_MAX 16384
+#define TOKEN_WAIT_MS 2000
 
 struct kl_net__binding {
     struct kl_net__channel *channel;
@@ -117,8 +118,15 @@ static void confirm_join(struct kl_net__channel *c) {
     kl_buf_puts(&response, "]}");
 
     const struct kl_phoenix_message join = kl_net__channel_join_message(c);
-    c->state = KL_NET__CHANNEL_JOINED;
     kl_net__socket_reply(c->socket, &join, kl_buf_view(&response));
+    c->is_confirmed = true;
+}
+
+static void complete_join(struct kl_net__channel *c) {
+    c->state = KL_NET__CHANNEL_JOINED;
+    if (!c->is_confirmed) {
+        confirm_join(c);
+    }
     if (c->n_bindings > 0) {
         kl_net__channel_notify(c, "postgres_changes", "ok", "Subscribed to PostgreSQL");
     }
@@ -141,7 +149,7 @@ void kl_net__channel_advance(struct kl_net__channel *c) {
     if (c->has_new_caller) {
         subscribe(c);
     } else if (c->state == KL_NET__CHANNEL_JOINING && kl_net__room_is_ready(c->room)) {
-        confirm_join(c);
+        complete_join(c);
     }
 }
 
@@ -260,21 +268,22 @@ static bool admit(struct kl_net__channel *c) {
     return true;
 }
 
-void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_net__caller caller) {
+/* Adds a channel without a caller to the socket. Rejects the join and returns NULL if it is invalid. */
+static struct kl_net__channel *add_channel(struct kl_net__socket *s, const struct kl_phoenix_message *m) {
     const struct kl_slice json = kl_json_member(m->payload, KL_S("config"));
     struct kl_phoenix_config config = {0};
     struct kl_err err = {0};
     kl_auto_arena arena;
     kl_arena_init(&arena, KL_NET__REALTIME_ARENA_BYTES);
     if (check_join(s, json, &arena, &config, &err) != KL_OK) {
-        kl_net__socket_reject(s, m, err.msg);
-        free(caller.login);
-        return;
+        kl_net__socket_reject_join(s, m, err.msg);
+        return NULL;
     }
 
     struct kl_net__channel *c = kl_xmalloc(sizeof(*c));
     *c = (struct kl_net__channel){.socket = s,
-        .caller = caller,
+        .state = KL_NET__CHANNEL_AWAITS_TOKEN,
+        .is_confirmed = kl_json_has(m->payload, KL_S(KL_NET__CONFIRMED)),
         .topic = kl_xprintf("%.*s", KL_FMT(m->topic)),
         .join_ref = kl_xprintf("%.*s", KL_FMT(m->join_ref)),
         .ref = kl_xprintf("%.*s", KL_FMT(m->ref)),
@@ -293,10 +302,33 @@ void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_mess
     for (size_t i = 0; i < c->n_bindings; i++) {
         init_binding(c, config.bindings, i);
     }
+    return c;
+}
+
+void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_net__caller caller) {
+    struct kl_net__channel *c = add_channel(s, m);
+    if (c == NULL) {
+        free(caller.login);
+        return;
+    }
+    c->caller = caller;
+    c->state = KL_NET__CHANNEL_JOINING;
     if (admit(c)) {
         kl_net__room_enter(c, kl_net__channel_advance);
         subscribe(c);
     }
+}
+
+/* The response depends only on the text of the join, so it reveals nothing about tables or policies. */
+void kl_net__channel_await_token(struct kl_net__socket *s, const struct kl_phoenix_message *m) {
+    struct kl_net__channel *c = add_channel(s, m);
+    if (c == NULL) {
+        return;
+    }
+    if (!c->is_confirmed) {
+        confirm_join(c);
+    }
+    kl_net__channel_fail_later(c, TOKEN_WAIT_MS, KL_NET__ANON_DENIED);
 }
 
 void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller) {
@@ -308,6 +340,7 @@ void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller
 
 void kl_net__channel_free(struct kl_net__channel *c) {
     kl_net__planning_cancel(&c->planning);
+    kl_loop_cancel(loop_of(c)->loop, &c->failure);
     kl_net__outbox_close(c->outbox);
     if (c->room != NULL) {
         kl_net__room_leave(c);
@@ -323,6 +356,7 @@ void kl_net__channel_free(struct kl_net__channel *c) {
         free(c->bindings[i].prefix);
     }
 
+    kl_buf_deinit(&c->early_messages);
     free(c->bindings);
     free(c->caller.login);
     free(c->topic);

@@ -6,6 +6,7 @@
  * Within that part, a sender can have only as many bytes as remain free. A flood therefore fills at most half of it,
  * and n floods leave 1 / (n + 1) to other senders. The queue does not record senders, so bytes are counted
  * in two generations, and the older one is forgotten when all of its messages have been sent. */
+#include "base/json.h"
 #include "net/supabase/realtime.h"
 
 #include <stdlib.h>
@@ -106,11 +107,15 @@ void kl_net__socket_reject(struct kl_net__socket *s, const struct kl_phoenix_mes
     send_message(s, *to, "phx_reply", kl_buf_view(&payload));
 }
 
-void kl_net__socket_request_rejoin(
-    struct kl_net__socket *s, const struct kl_phoenix_message *join, const char *reason) {
+/* Reports an error for the channel of `join`, after which the client joins again. */
+static void request_rejoin(struct kl_net__socket *s, const struct kl_phoenix_message *join, const char *reason) {
     kl_auto_buf payload = {0};
     put_reason(&payload, reason);
     send_message(s, *join, "phx_error", kl_buf_view(&payload));
+}
+
+void kl_net__socket_reject_join(struct kl_net__socket *s, const struct kl_phoenix_message *join, const char *reason) {
+    (kl_json_has(join->payload, KL_S(KL_NET__CONFIRMED)) ? request_rejoin : kl_net__socket_reject)(s, join, reason);
 }
 
 struct kl_phoenix_message kl_net__channel_join_message(const struct kl_net__channel *c) {
@@ -136,12 +141,24 @@ void kl_net__channel_end(struct kl_net__channel *c) {
 
 void kl_net__channel_fail(struct kl_net__channel *c, const char *reason) {
     const struct kl_phoenix_message join = kl_net__channel_join_message(c);
-    if (c->state == KL_NET__CHANNEL_JOINING) {
-        kl_net__socket_reject(c->socket, &join, reason);
-    } else if (c->state == KL_NET__CHANNEL_JOINED) {
-        kl_net__socket_request_rejoin(c->socket, &join, reason);
+    if (c->state != KL_NET__CHANNEL_ENDED) {
+        (c->is_confirmed ? request_rejoin : kl_net__socket_reject)(c->socket, &join, reason);
     }
     kl_net__channel_end(c);
+}
+
+static void on_failure_due(struct kl_task *t) {
+    struct kl_net__channel *c = KL_CONTAINER_OF(t, struct kl_net__channel, failure.task);
+    kl_net__channel_fail(c, c->failure_reason);
+    kl_net__ws_finish_event(&c->socket->base.ws);
+}
+
+void kl_net__channel_fail_later(struct kl_net__channel *c, int64_t delay_ms, const char *reason) {
+    struct kl_loop *loop = c->socket->base.ws.transport.loop->loop;
+    kl_loop_cancel(loop, &c->failure);
+    c->failure_reason = reason;
+    c->failure.task.run = on_failure_due;
+    kl_loop_post_later(loop, &c->failure, delay_ms);
 }
 
 void kl_net__channel_close(struct kl_net__channel *c, const char *reason) {

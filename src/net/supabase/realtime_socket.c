@@ -2,16 +2,23 @@
  *
  * A channel checks its login before each message that it delivers. The connection also has a copy of the newest login,
  * so that the timer checks idle channels promptly when that user is changed. If the channels may belong to several
- * users, the timer checks them when any user is changed. */
+ * users, the timer checks them when any user is changed.
+ *
+ * Some versions of supabase-js join with the publishable key, and send the user's token only after a successful
+ * response. Unless that key has access, such a channel waits, and its join is repeated when the token arrives. */
 #include "base/json.h"
 #include "net/core/routing.h"
 #include "net/supabase/realtime.h"
 
 #include <stdlib.h>
 
+#define EARLY_BYTES_MAX 16384
+
 static struct kl_net__socket *socket_of(struct kl_net__ws *ws) {
     return KL_CONTAINER_OF(ws, struct kl_net__socket, base.ws);
 }
+
+static void replay(struct kl_net__ws *ws, struct kl_slice messages);
 
 /* ---- channels ---- */
 
@@ -21,6 +28,31 @@ static struct kl_net__channel *find_channel(struct kl_net__socket *s, struct kl_
         c = LIST_NEXT(c, link);
     }
     return c;
+}
+
+/* Returns true if a channel has a caller, and so depends on this node. */
+static bool has_callers(const struct kl_net__socket *s) {
+    const struct kl_net__channel *c = LIST_FIRST(&s->channels);
+    while (c != NULL && c->state == KL_NET__CHANNEL_AWAITS_TOKEN) {
+        c = LIST_NEXT(c, link);
+    }
+    return c != NULL;
+}
+
+/* Ends a channel that awaits its token. Appends the messages that create it again, each with a length prefix: its join
+ * with `token`, which is JSON, and those that the client has sent since. */
+static void dissolve(struct kl_net__channel *c, struct kl_slice token, struct kl_buf *out) {
+    kl_autofree char *payload = kl_xprintf("{\"access_token\":%.*s,\"config\":%s,\"" KL_NET__CONFIRMED "\":true}",
+        KL_FMT(token), c->config[0] != '\0' ? c->config : "null");
+    struct kl_phoenix_message join = kl_net__channel_join_message(c);
+    join.event = KL_S("phx_join");
+    join.payload = kl_slice_str(payload);
+    kl_auto_buf text = {0};
+    kl_phoenix_encode(c->socket->version, &join, &text);
+
+    kl_buf_lstr(out, kl_buf_view(&text));
+    kl_buf_slice(out, kl_buf_view(&c->early_messages));
+    kl_net__channel_end(c);
 }
 
 /* Frees the channels that have ended, or all of them if the connection is closing. */
@@ -75,15 +107,24 @@ static void check_logins(struct kl_net__ws *ws) {
 
 /* ---- callers ---- */
 
-/* Finds the caller for a token, or for the connection's key if there is none. An invalid token never falls back. */
+/* Returns the key that a token equals, or the connection's key if there is no token. */
+static enum kl_net__api_key key_for(const struct kl_net__socket *s, struct kl_slice token) {
+    return token.ptr != NULL ? kl_net__supabase_key(s->base.ws.transport.loop->net, token) : s->key;
+}
+
+static bool is_without_access(const struct kl_net__socket *s, struct kl_slice token) {
+    const bool has_public_access = s->base.ws.transport.loop->net->options.supabase.public_access;
+    return key_for(s, token) == KL_NET__PUBLISHABLE_KEY && !has_public_access;
+}
+
+/* Finds the caller for a token, which may be absent. An invalid token never falls back to the connection's key. */
 static enum kl_rc identify(
     struct kl_net__socket *s, struct kl_slice token, struct kl_net__caller *ret, struct kl_err *err) {
     struct kl_net__ws *ws = &s->base.ws;
     struct kl_net__loop *l = ws->transport.loop;
-    *ret = (struct kl_net__caller){.key = token.ptr != NULL ? kl_net__supabase_key(l->net, token) : s->key};
-    if (ret->key == KL_NET__PUBLISHABLE_KEY && !l->net->options.supabase.public_access) {
-        return kl_fail(
-            err, KL_E_PERMISSION_DENIED, "permission denied for the role anon; log in, or set supabase.public_access");
+    *ret = (struct kl_net__caller){.key = key_for(s, token)};
+    if (is_without_access(s, token)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, KL_NET__ANON_DENIED);
     }
     if (ret->key != KL_NET__NO_KEY) {
         return KL_OK;
@@ -95,7 +136,7 @@ static enum kl_rc identify(
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "this API accepts only tokens of the role user");
     }
     bool is_other = ws->login != NULL && !kl_slice_eq(kl_net__login_user(ws->login), kl_net__login_user(ret->login));
-    ws->has_several_users = s->n_channels > 0 && (ws->has_several_users || is_other);
+    ws->has_several_users = has_callers(s) && (ws->has_several_users || is_other);
     size_t bytes = sizeof(*ret->login) + ret->login->user_len + ret->login->claims_len;
     kl_net__ws_replace_login(ws, memcpy(kl_xmalloc(bytes), ret->login, bytes));
     return KL_OK;
@@ -107,12 +148,12 @@ static bool admit_caller(struct kl_net__socket *s, const struct kl_net__caller *
     return s->key == KL_NET__SECRET_KEY || kl_net__ws_admit(&s->base.ws, &session);
 }
 
-/* Hands a connection without channels to the Raft group of its user. Returns false if this node serves it. */
+/* Hands a connection without callers to the Raft group of its user. Returns false if this node serves it. */
 static bool route_to_group(struct kl_net__socket *s, struct kl_slice join) {
     static const struct kl_net__proxy_ops ops = {kl_net__ws_close, kl_net__ws_finish_event};
     struct kl_net__ws *ws = &s->base.ws;
     const struct kl_net_options *o = &ws->transport.loop->net->options;
-    if (s->n_channels > 0 || ws->forwarded || !kl__has_other_groups(o->engine)) {
+    if (has_callers(s) || ws->forwarded || !kl__has_other_groups(o->engine)) {
         return false;
     }
     s->is_routed = true;
@@ -125,6 +166,13 @@ static bool route_to_group(struct kl_net__socket *s, struct kl_slice join) {
     kl_net__ws_proxy_start(
         ws, group, s->key == KL_NET__SECRET_KEY ? o->supabase.secret_key : o->supabase.publishable_key, &ops);
     kl_net__ws_proxy_send(ws, join);
+
+    /* The other node receives the tokens of the remaining channels, so it needs their joins. */
+    kl_auto_buf messages = {0};
+    for (struct kl_net__channel *c = LIST_FIRST(&s->channels); c != NULL; c = LIST_NEXT(c, link)) {
+        dissolve(c, KL_S("null"), &messages);
+    }
+    replay(ws, kl_buf_view(&messages));
     return true;
 }
 
@@ -142,6 +190,11 @@ struct incoming {
 static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, const struct incoming *in) {
     struct kl_net__ws *ws = &s->base.ws;
     const struct kl_slice token = kl_json_text(in->message.payload, "access_token", in->arena);
+    if (c == NULL && s->key == KL_NET__PUBLISHABLE_KEY && is_without_access(s, token)) {
+        kl_net__channel_await_token(s, &in->message);
+        return;
+    }
+
     struct kl_net__caller caller;
     struct kl_err err = {0};
     enum kl_rc rc = identify(s, token, &caller, &err);
@@ -151,11 +204,7 @@ static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, co
         kl_net__ws_await_resolution(ws, token);
         rc = KL_OK;
     } else if (rc != KL_OK && c == NULL) {
-        kl_net__socket_reject(s, &in->message, err.msg);
-        /* supabase-js 2.46 sends the key as its token until it has read its session, and repeats no rejected join. */
-        if (kl_net__supabase_key(ws->transport.loop->net, token) == KL_NET__PUBLISHABLE_KEY) {
-            kl_net__socket_request_rejoin(s, &in->message, err.msg);
-        }
+        kl_net__socket_reject_join(s, &in->message, err.msg);
     } else if (rc != KL_OK && kl_rc_http_status(rc) >= 500) {
         kl_net__channel_fail(c, err.msg);
     } else if (rc != KL_OK) {
@@ -189,6 +238,25 @@ static void publish(struct kl_net__channel *c, const struct kl_phoenix_message *
     }
 }
 
+/* Handles a message for a channel that awaits its token. Applications call track() as soon as the join has succeeded,
+ * so a few messages are kept until the caller is known. */
+static void handle_early(struct kl_net__channel *c, const struct incoming *in) {
+    struct kl_net__socket *s = c->socket;
+    const struct kl_phoenix_message *m = &in->message;
+    if (!kl_slice_eq_str(m->event, "access_token")) {
+        if (c->early_messages.len + in->text.len > EARLY_BYTES_MAX) {
+            kl_net__socket_reject(s, m, KL_NET__ANON_DENIED);
+        } else {
+            kl_buf_lstr(&c->early_messages, in->text);
+        }
+    } else if (!is_without_access(s, kl_json_text(m->payload, "access_token", in->arena))) {
+        const struct kl_slice token = kl_json_member(m->payload, KL_S("access_token"));
+        kl_auto_buf messages = {0};
+        dissolve(c, token.len > 0 ? token : KL_S("null"), &messages);
+        replay(&s->base.ws, kl_buf_view(&messages));
+    }
+}
+
 /* Handles a message. A join replaces the channel of its topic, and a leave for an earlier join has no effect. */
 static void dispatch(struct kl_net__socket *s, const struct incoming *in) {
     const struct kl_phoenix_message *m = &in->message;
@@ -209,6 +277,8 @@ static void dispatch(struct kl_net__socket *s, const struct incoming *in) {
         }
     } else if (c == NULL) {
         kl_net__socket_reject(s, m, "unmatched topic");
+    } else if (c->state == KL_NET__CHANNEL_AWAITS_TOKEN) {
+        handle_early(c, in);
     } else if (kl_slice_eq_str(m->event, "access_token")) {
         authenticate(s, c, in);
     } else if (kl_net__channel_check(c)) {
@@ -224,6 +294,18 @@ static void handle_text(struct kl_net__ws *ws, struct kl_slice text, bool is_res
         dispatch(socket_of(ws), &in);
     } else {
         kl_net__ws_close(ws, 1007, "invalid message for this version of the protocol");
+    }
+}
+
+/* Handles length-prefixed messages as if the client had just sent them. */
+static void replay(struct kl_net__ws *ws, struct kl_slice messages) {
+    struct kl_reader r;
+    for (kl_reader_init(&r, messages); !r.failed && r.ptr < r.end && !ws->closing;) {
+        if (ws->has_proxy) {
+            kl_net__ws_proxy_send(ws, kl_read_lstr(&r));
+        } else {
+            handle_text(ws, kl_read_lstr(&r), false);
+        }
     }
 }
 
