@@ -17,6 +17,7 @@ void kl__undo_deinit(struct kl__undo *u) {
         kl_map_deinit(&t->deleted);
         kl_map_deinit(&t->triggers);
     }
+    kl_map_deinit(&u->returned_keys);
     kl_buf_deinit(&u->json);
     kl_arena_deinit(&u->arena);
 }

@@ -2,6 +2,7 @@
 #ifndef KL_MODULES_UNDO_INTERNAL_H
 #define KL_MODULES_UNDO_INTERNAL_H
 
+#include "catalog/foreign_key.h"
 #include "catalog/routine.h"
 #include "modules/undo/undo.h"
 #include "storage/history/history.h"
@@ -36,6 +37,19 @@ struct kl__undo_triggers {
     const struct kl_bound_trigger *before, *after;
 };
 
+/* A change that UNDO reverts. */
+struct kl__undo_change {
+    struct kl__undo_change *next; /* the change that was gathered before this one */
+    struct kl_scope scope;
+    struct kl__change_record record; /* without its strings */
+    const char *obstacle;            /* the reason why its cascade cannot be reverted, or NULL */
+    bool is_marked;
+};
+struct kl__undo_step {
+    struct kl__undo_step *next;
+    struct kl__undo_change *change;
+};
+
 struct kl__undo_version {
     struct kl_slice bytes; /* the encoded row; empty if the row does not exist */
     int64_t seq;
@@ -59,6 +73,9 @@ struct kl__undo_row {
     bool is_modified;                         /* a BEFORE trigger has replaced a value that the undo restores */
     const char *outcome;                      /* set once a step or its triggers have reverted the row */
     const char *skipped;                      /* the reason why the row is left unchanged; NULL if it is not skipped */
+    bool is_hidden;                           /* the policies hide the row, so the result omits its key */
+    bool is_rejected;                         /* it is skipped because of a policy, privilege or trigger */
+    bool may_retry;                           /* it is skipped for a reason that other reverted rows may remove */
     /* Rows that are connected by updates of primary keys form a group, which is reverted or skipped as a whole. This is
      * the row's parent in the group's tree, the row itself for the root, or NULL if the row is in no group. */
     struct kl__undo_row *group;
@@ -78,7 +95,9 @@ struct kl__undo {
     struct kl__undo_table *tables;
     struct kl__undo_row *rows, **last_row;
     struct kl__undo_change *change; /* the change whose rows are being read */
-    size_t n_seen;                  /* number of rows processed, which paces the checks in kl__undo_check_stop */
+    struct kl_map returned_keys; /* maps the referenced keys that the undo has returned to their struct kl__undo_row */
+    const struct kl_map *kept;   /* UNDO only: has the ids of the changes that are left in place */
+    size_t n_seen;               /* number of rows processed, which paces the checks in kl__undo_check_stop */
     struct kl_buf json;
     struct kl_err *err;
 };
@@ -127,6 +146,17 @@ enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc 
 struct kl__undo_row *kl__undo_group(struct kl__undo_row *r);
 /* Writes the rows that have is_written set. Rows that violate a constraint are marked as skipped instead. */
 enum kl_rc kl__undo_write_rows(struct kl__undo *u);
+
+/* ---- cascades.c ---- */
+/* Sets *ret to true if a row of the change may have run an action of the foreign key whose rows the history lacks. */
+enum kl_rc kl__undo_omits_cascade(struct kl__undo *u, const struct kl__change_record *c,
+    const struct kl__change_row *row, const struct kl_referencing *by, bool *ret);
+/* Records the referenced keys that the step has returned. Sets the obstacle of a change whose cascade reached a table
+ * that cannot be reverted. */
+enum kl_rc kl__undo_note_returned_keys(struct kl__undo *u);
+/* Sets *ret_found to true if a rejected row belongs to the cascade of a returned key. If `blocks` is set, also sets the
+ * obstacles of those changes. */
+enum kl_rc kl__undo_find_rejected_children(struct kl__undo *u, bool blocks, bool *ret_found);
 
 /* ---- triggers.c ---- */
 /* Fires the BEFORE triggers for a row, and sets its `triggers` and `target`. Also checks the privileges for an update.

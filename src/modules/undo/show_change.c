@@ -1,13 +1,16 @@
 /* SHOW CHANGE: lists the old and new rows of one change, with the current columns of their tables.
  *
  * The current SELECT policies are applied to each of the two versions. A hidden version is shown as NULL, and a row
- * with no visible version is omitted. */
+ * with no visible version is omitted. A table whose cascaded rows the history may lack gets one row with the operation
+ * "unknown". */
 #include "modules/undo/internal.h"
 
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct show_state {
     struct kl__undo undo;
+    const struct kl__change_record *change;
+    struct kl_map omitted; /* has the names of the tables that were reported as unknown */
     uint64_t n_rows;
 };
 
@@ -30,6 +33,27 @@ static enum kl_rc version_json(struct kl__undo *u, struct kl__undo_table *t, str
     }
     KL_TRY(kl__undo_json(u, t->table, t->a, true, u->scratch, key));
     return kl__undo_json(u, t->table, t->a, false, u->scratch, row);
+}
+
+/* Reports the tables to which the row may have cascaded without history. */
+static enum kl_rc show_omitted(struct show_state *s, const struct kl__change_row *row) {
+    struct kl__undo *u = &s->undo;
+    struct kl_referencing by = {0};
+    while (row->table->n_children > 0 && kl_cat_next_referencing(u->cat, row->table, &by)) {
+        bool is_omitted = false;
+        if (kl_map_get(&s->omitted, by.child->qualified) == NULL) {
+            KL_TRY(kl__undo_omits_cascade(u, s->change, row, &by, &is_omitted));
+        }
+        if (is_omitted) {
+            const struct kl_val none = kl_val_null(KL_T_JSON);
+            const struct kl_val cells[] = {
+                kl_val_text(by.child->qualified), none, kl_val_text(KL_S("unknown")), none, none};
+            kl_map_put(&s->omitted, by.child->qualified, s);
+            s->n_rows++;
+            KL_TRY(u->call->to->row(u->call->to, cells, u->err));
+        }
+    }
+    return KL_OK;
 }
 
 /* Sends one row of the change to the result, unless the caller can see neither of its versions. */
@@ -58,11 +82,14 @@ static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct k
     const struct kl_val cells[] = {kl_val_text(t->table->qualified), kl__undo_cell(KL_T_JSON, key),
         kl_val_text(kl_slice_str(operation)), kl__undo_cell(KL_T_JSON, before), kl__undo_cell(KL_T_JSON, after)};
     s->n_rows++;
-    return u->call->to->row(u->call->to, cells, err);
+    KL_TRY(u->call->to->row(u->call->to, cells, err));
+    return show_omitted(s, row);
 }
 
 static enum kl_rc show_rows(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
-    return kl__change_rows(h, c, show_row, KL_CONTAINER_OF(u, struct show_state, undo), u->err);
+    struct show_state *s = KL_CONTAINER_OF(u, struct show_state, undo);
+    s->change = c;
+    return kl__change_rows(h, c, show_row, s, u->err);
 }
 
 enum kl_rc kl__show_change(const struct kl__undo_call *call, struct kl_err *err) {
@@ -77,6 +104,7 @@ enum kl_rc kl__show_change(const struct kl__undo_call *call, struct kl_err *err)
     if (rc == KL_OK) {
         call->to->end(call->to, s.n_rows);
     }
+    kl_map_deinit(&s.omitted);
     kl__undo_deinit(&s.undo);
     kl_arena_deinit(&scratch);
     kl_cat_release(cat);

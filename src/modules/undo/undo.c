@@ -25,14 +25,15 @@
 /* limit on the total size of the keys in the result, which must fit in the user's memory budget */
 #define KEYS_BYTES ((size_t)4 << 20)
 
-struct kl__undo_change {
-    struct kl_scope scope;
-    int64_t id, at_us;
-    bool is_marked;
-};
-struct kl__undo_step {
-    struct kl__undo_step *next;
-    struct kl__undo_change *change;
+/* The changes that UNDO ALL leaves in place, because an earlier attempt could not revert their cascades. */
+struct kept_changes {
+    struct kl_arena arena;
+    struct kl_map by_id;
+    struct kept_change {
+        struct kept_change *next;
+        int64_t id;
+        const char *detail;
+    } * first;
 };
 
 /* Sets *ret_same to true if two row versions have the same values, or if both are absent. A version that no longer fits
@@ -69,7 +70,7 @@ static enum kl_rc copy_version(struct kl__undo *u, struct kl__undo_version v, st
 /* ---- gather ---- */
 
 static bool is_excluded(const struct kl__undo_table *t, const struct kl__undo_change *c) {
-    return t->skip_reason != NULL || c->at_us < t->rewritten_us;
+    return t->skip_reason != NULL || c->record.at_us < t->rewritten_us;
 }
 
 /* Builds the identity of a row version: its encoded primary key, or its origin_seq in a table without one. Leaves the
@@ -203,11 +204,24 @@ static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h
     if (u->call->pass != NULL && !is_in_pass(u->call->pass, &h->scope)) {
         return KL_OK;
     }
-    u->change = KL_ARENA_NEW(&u->arena, struct kl__undo_change);
-    if (u->change == NULL) {
+    if (kl_map_get(u->kept, kl_slice(&c->id, sizeof(c->id))) != NULL) {
+        return KL_OK;
+    }
+
+    struct kl__undo_change *change = KL_ARENA_NEW(&u->arena, struct kl__undo_change);
+    struct kl__change_table *tables = KL_ARENA_ARRAY(&u->arena, struct kl__change_table, c->n_tables + 1);
+    if (change == NULL || tables == NULL) {
         return kl__undo_out_of_memory(u);
     }
-    *u->change = (struct kl__undo_change){.scope = h->scope, .id = c->id, .at_us = c->at_us};
+    *change = (struct kl__undo_change){.next = u->change,
+        .scope = h->scope,
+        .record = {.id = c->id,
+            .at_us = c->at_us,
+            .covers_all_tables = c->covers_all_tables,
+            .covers_cascades = c->covers_cascades,
+            .tables = memcpy(tables, c->tables, c->n_tables * sizeof(*tables)),
+            .n_tables = c->n_tables}};
+    u->change = change;
     for (size_t i = 0; i < c->n_tables; i++) {
         struct kl__undo_table *t;
         KL_TRY(kl__undo_table(u, c->tables[i].id, &t));
@@ -279,12 +293,11 @@ static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
  * action, a change can affect rows that its author cannot read. */
 static enum kl_rc check_visible(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_table *t = r->undo_table;
-    struct kl_slice key = r->key;
     bool is_visible;
-    r->key = KL_SLICE_NONE;
+    r->is_hidden = true;
     KL_TRY(kl__undo_open(u, t, r->after.bytes.len > 0 ? r->after : r->before, t->a));
     KL_TRY(kl__undo_passes(u, t, t->rules.read_policy_filter, t->a, &is_visible));
-    r->key = is_visible ? key : r->key;
+    r->is_hidden = !is_visible;
     return is_visible ? KL_OK
                       : kl_fail(u->err, KL_E_PERMISSION_DENIED,
                             "the row is not visible under the table's row-level security policies");
@@ -388,12 +401,14 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
     if (r->before.bytes.len == 0 && r->after.bytes.len == 0 && (has_policy || !r->has_gap)) {
         return KL_OK; /* nothing to undo, because the changes inserted the row and then deleted it */
     }
+    r->is_rejected = true; /* until the row has passed its checks */
     if (has_policy) {
         KL_TRY(check_visible(u, r));
     }
     KL_TRY(read_current(u, r));
     KL_TRY(compare_versions(u, r->undo_table, r->current, r->after, &is_untouched));
     KL_TRY(compare_versions(u, r->undo_table, r->current, r->before, &is_reverted));
+    r->is_rejected = is_untouched && !is_reverted;
 
     /* A later update may have changed only columns that triggers maintain, which kl__undo_fire_before determines. */
     bool has_triggers = r->undo_table->table->n_triggers > 0;
@@ -409,6 +424,7 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
         if (has_policy) {
             KL_TRY(check_policies(u, r));
         }
+        r->is_rejected = false;
         KL_TRY(check_documents(u, r));
         r->is_written = true;
     } else if (!is_untouched || r->has_gap) {
@@ -486,7 +502,11 @@ static enum kl_rc follow_trigger(struct kl__undo *u, const struct kl_change *c, 
         }
         KL_TRY(find_row(u, t, new, &r));
     }
-    if (r == NULL || (r->outcome == NULL && !r->is_pending)) {
+    if (r == NULL) {
+        return KL_OK;
+    }
+    r->may_retry = false;
+    if (r->outcome == NULL && !r->is_pending) {
         return KL_OK;
     }
 
@@ -507,6 +527,7 @@ static enum kl_rc run_step(struct kl__undo *u) {
     KL_TRY(decide_rows(u));
     KL_TRY(kl__undo_postpone_rows(u));
     KL_TRY(kl__undo_write_rows(u));
+    KL_TRY(kl__undo_note_returned_keys(u));
     size_t n_own_changes = w->n_changes;
     KL_TRY(kl__undo_fire_after(u));
 
@@ -517,6 +538,7 @@ static enum kl_rc run_step(struct kl__undo *u) {
         }
         r->undo_table->has_reverted_rows |= r->is_written || r->is_pending;
         r->is_written = false;
+        r->may_retry &= r->group == NULL && r->outcome == NULL;
         r->group = r->moved_to = NULL;
     }
     bool is_partial = has_skipped_triggers(u);
@@ -528,14 +550,8 @@ static enum kl_rc run_step(struct kl__undo *u) {
     return KL_OK;
 }
 
-/* Runs steps until every gathered row is reverted or skipped. */
-static enum kl_rc revert_rows(struct kl__undo *u) {
-    for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
-        if (t->rows.count > 0 && t->table->n_pk == 0) {
-            KL_TRY(find_keyless_rows(u, t));
-        }
-    }
-
+/* Runs steps until every pending row is reverted or skipped. */
+static enum kl_rc run_steps(struct kl__undo *u) {
     for (unsigned step = 1;; step++) {
         KL_TRY(run_step(u));
         const struct kl__undo_row *r = u->rows;
@@ -555,6 +571,71 @@ static enum kl_rc revert_rows(struct kl__undo *u) {
     }
 }
 
+static size_t count_reverted(const struct kl__undo *u) {
+    size_t n = 0;
+    for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        n += r->outcome != NULL;
+    }
+    return n;
+}
+
+/* Reverts or skips every gathered row. A policy often accepts the rows of a cascade only once their parent or a
+ * membership has returned, so they are tried again as long as that reverts more rows. */
+static enum kl_rc revert_rows(struct kl__undo *u) {
+    for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
+        if (t->rows.count > 0 && t->table->n_pk == 0) {
+            KL_TRY(find_keyless_rows(u, t));
+        }
+    }
+
+    for (size_t attempt = 1, n_reverted = 0;; attempt++) {
+        KL_TRY(run_steps(u));
+        bool is_last = attempt == STEPS_MAX || count_reverted(u) == n_reverted, is_incomplete;
+        KL_TRY(kl__undo_find_rejected_children(u, is_last, &is_incomplete));
+        if (is_last || !is_incomplete) {
+            return KL_OK;
+        }
+
+        n_reverted = count_reverted(u);
+        for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+            if (r->may_retry) {
+                r->is_pending = true;
+                r->may_retry = r->is_rejected = false;
+                r->skipped = NULL;
+            }
+        }
+        kl__undo_refresh_policies(u);
+    }
+}
+
+/* Handles the changes whose cascades could not be reverted. UNDO ALL adds them to `kept` and must start again, so that
+ * an agent cannot protect its other changes with one deletion. */
+static enum kl_rc keep_blocked_changes(struct kl__undo *u, struct kept_changes *kept) {
+    for (const struct kl__undo_change *c = u->change; c != NULL; c = c->next) {
+        if (c->obstacle == NULL) {
+            continue;
+        }
+        long long id = c->record.id;
+        if (u->call->plan->change != 0) {
+            kl_fail(u->err, KL_E_EXEC, "cannot undo change %lld: %s", id, c->obstacle);
+            kl_err_hint(u->err,
+                "Nothing was changed. Let an administrator undo it if you lack a permission. Otherwise, "
+                "restore a backup, or write the rows of SHOW CHANGE again.");
+            return KL_E_EXEC;
+        }
+
+        struct kept_change *k = KL_ARENA_NEW(&kept->arena, struct kept_change);
+        const char *detail = kl_arena_printf(&kept->arena, "change %lld: %s", id, c->obstacle);
+        if (k == NULL || detail == NULL) {
+            return kl__undo_out_of_memory(u);
+        }
+        *k = (struct kept_change){kept->first, id, detail};
+        kept->first = k;
+        kl_map_put(&kept->by_id, kl_slice(&k->id, sizeof(k->id)), k);
+    }
+    return KL_OK;
+}
+
 /* ---- undo markers and the result ---- */
 
 /* Marks a change as undone if at least one of its rows was not skipped. */
@@ -564,7 +645,7 @@ static enum kl_rc mark_changes(struct kl__undo *u) {
              s = s->next) {
             struct kl__undo_change *c = s->change;
             if (!c->is_marked) {
-                KL_TRY(kl__journal_mark_undo(u->writer, u->call->ctx->session, &c->scope, c->id, u->err));
+                KL_TRY(kl__journal_mark_undo(u->writer, u->call->ctx->session, &c->scope, c->record.id, u->err));
             }
             c->is_marked = true;
         }
@@ -580,9 +661,9 @@ static enum kl_rc send_outcome(
     return u->call->to->row(u->call->to, cells, u->err);
 }
 
-/* Sends one result row for each reverted or skipped row, and one summary row for each table whose rows were skipped as
- * a group. */
-static enum kl_rc send_outcomes(struct kl__undo *u) {
+/* Sends one result row for each reverted or skipped row, and one summary row for each table or change whose rows were
+ * skipped as a group. */
+static enum kl_rc send_outcomes(struct kl__undo *u, const struct kept_changes *kept) {
     uint64_t n = 0;
     size_t key_bytes = 0;
     for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
@@ -592,8 +673,8 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
             detail = "reverted only to an intervening edit; earlier changes are kept";
         }
         if (r->skipped != NULL || outcome != NULL) {
-            key_bytes += r->key.len;
-            struct kl_slice key = key_bytes <= KEYS_BYTES ? r->key : KL_SLICE_NONE;
+            key_bytes += r->is_hidden ? 0 : r->key.len;
+            struct kl_slice key = key_bytes <= KEYS_BYTES && !r->is_hidden ? r->key : KL_SLICE_NONE;
             if (r->skipped != NULL) { /* this includes a reverted row that keeps a later write of a trigger */
                 outcome = "skipped";
                 detail = r->skipped;
@@ -614,29 +695,67 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
             n++;
         }
     }
+    for (const struct kept_change *k = kept->first; k != NULL; k = k->next) {
+        KL_TRY(send_outcome(u, NULL, KL_SLICE_NONE, "skipped", k->detail));
+        n++;
+    }
     u->call->to->end(u->call->to, n);
     return KL_OK;
 }
 
-static enum kl_rc run_undo(struct kl__undo *u) {
+/* Reverts the changes that are not kept. If it must keep more of them, rolls back and sets *ret_again. */
+static enum kl_rc attempt_undo(struct kl__undo *u, struct kept_changes *kept, bool *ret_again) {
+    const struct kept_change *known = kept->first;
     KL_TRY(kl__undo_each_change(u, gather_change));
-    KL_TRY(revert_rows(u));
+
+    struct kl__savepoint start = kl__workspace_save(u->ws);
+    enum kl_rc rc = revert_rows(u);
+    if (rc == KL_OK) {
+        rc = keep_blocked_changes(u, kept);
+    }
+    if (rc == KL_OK && kept->first != known) {
+        kl__workspace_leave(u->ws);
+        kl__workspace_restore(u->ws, &start);
+        kl__workspace_enter(u->ws);
+        *ret_again = true;
+        return kl_deadline_check(&u->call->ctx->until, u->err);
+    }
+    kl__workspace_forget(u->ws, &start);
+    KL_TRY(rc);
+
     KL_TRY(kl__allowance_reserve(u->call->ctx->session->allowance, u->writer->n_changes, u->err));
     if (u->writer->n_changes > 0) {
         KL_TRY(mark_changes(u));
     }
-    return send_outcomes(u);
+    return send_outcomes(u, kept);
 }
 
 enum kl_rc kl__undo(
     const struct kl__undo_call *call, struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
-    struct kl__undo u = {.call = call, .cat = w->cat, .ws = ws, .writer = w, .scratch = &w->scratch, .err = err};
-    u.last_row = &u.rows;
-    kl_arena_init(&u.arena, ARENA_BYTES);
-    u.arena.charge = w->scratch.charge;
+    struct kept_changes kept = {0};
+    kl_arena_init(&kept.arena, ARENA_BYTES);
+    kept.arena.charge = w->scratch.charge;
     call->ctx->steps = kl_steps_with_deadline(call->ctx->until);
-    enum kl_rc rc = run_undo(&u);
-    kl__undo_deinit(&u);
-    kl_arena_reset(&w->scratch);
+
+    enum kl_rc rc = KL_OK;
+    for (bool again = true; rc == KL_OK && again;) {
+        struct kl__undo u = {.call = call,
+            .cat = w->cat,
+            .ws = ws,
+            .writer = w,
+            .scratch = &w->scratch,
+            .kept = &kept.by_id,
+            .err = err};
+        u.last_row = &u.rows;
+        kl_arena_init(&u.arena, ARENA_BYTES);
+        u.arena.charge = w->scratch.charge;
+        again = false;
+        rc = attempt_undo(&u, &kept, &again);
+        kl__undo_deinit(&u);
+        kl_arena_reset(&w->scratch);
+    }
+
+    kl_map_deinit(&kept.by_id);
+    kl_arena_deinit(&kept.arena);
     return rc;
 }

@@ -18,6 +18,7 @@ enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc 
         return rc;
     }
     r->is_written = false;
+    r->may_retry = true;
     r->skipped = kl_arena_dup(&u->arena, kl_slice_str(u->err->msg)).ptr;
     kl_err_clear(u->err);
     return r->skipped != NULL ? KL_OK : kl__undo_out_of_memory(u);

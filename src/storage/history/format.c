@@ -7,6 +7,7 @@
 #define RECORD_FORMAT 1
 #define RECORD_OF_ALL_TABLES 1u
 #define RECORD_UNDO 2u
+#define RECORD_OF_ALL_CASCADES 4u
 #define TABLE_MIN_BYTES 4 /* minimum encoded size of one table's counts in a change record */
 #define ENTRY_BEFORE 1u
 #define ENTRY_AFTER 2u
@@ -88,7 +89,8 @@ void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out) {
     kl_buf_u8(out, RECORD_FORMAT);
     kl_buf_varint(out, (uint64_t)(c->last_seq - c->id));
     kl_buf_le64(out, (uint64_t)c->at_us);
-    kl_buf_u8(out, (c->covers_all_tables ? RECORD_OF_ALL_TABLES : 0) | (c->is_undo ? RECORD_UNDO : 0));
+    kl_buf_u8(out, (c->covers_all_tables ? RECORD_OF_ALL_TABLES : 0) | (c->is_undo ? RECORD_UNDO : 0) |
+                       (c->covers_cascades ? RECORD_OF_ALL_CASCADES : 0));
     kl_buf_lstr(out, c->user);
     kl_buf_lstr(out, c->actor);
     kl_buf_lstr(out, c->token_id);
@@ -125,6 +127,7 @@ enum kl_rc kl__record_decode(
     struct kl__change_record c = {.id = id, .at_us = (int64_t)kl_read_le64(&r)};
     uint8_t flags = kl_read_u8(&r);
     c.covers_all_tables = flags & RECORD_OF_ALL_TABLES;
+    c.covers_cascades = flags & RECORD_OF_ALL_CASCADES;
     c.is_undo = flags & RECORD_UNDO;
     c.user = kl_read_lstr(&r);
     c.actor = kl_read_lstr(&r);
@@ -133,7 +136,7 @@ enum kl_rc kl__record_decode(
     c.reason = kl_read_lstr(&r);
     uint64_t n = kl_read_varint(&r);
     if (r.failed || format != RECORD_FORMAT || id <= 0 || span >= (uint64_t)(INT64_MAX - id) || c.at_us < 0 ||
-        (flags & ~(RECORD_OF_ALL_TABLES | RECORD_UNDO)) || n > value.len / TABLE_MIN_BYTES ||
+        (flags & ~(RECORD_OF_ALL_TABLES | RECORD_UNDO | RECORD_OF_ALL_CASCADES)) || n > value.len / TABLE_MIN_BYTES ||
         c.user.len > KL_USER_ID_MAX || c.actor.len > KL_USER_ID_MAX) {
         return fail_corrupt("change", id, err);
     }

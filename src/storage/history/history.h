@@ -7,8 +7,9 @@
  * All keys are in KL_CF_DEAD. Below, `v` is a varint, and `s` is a varint length followed by that many bytes:
  *
  *   record   scope | KL_CHANGES_ID u32 | id i64
- *            -> u8 1 | v last _seq - id | i64 le time | u8 flags (1 all tables, 2 undo) | s user | s actor
- *               | s token id | s token name | s reason | v tables, each: v id | v inserted | v updated | v deleted
+ *            -> u8 1 | v last _seq - id | i64 le time | u8 flags (1 all tables, 2 undo, 4 all cascades)
+ *               | s user | s actor | s token id | s token name | s reason
+ *               | v tables, each: v id | v inserted | v updated | v deleted
  *   marker   scope | KL_CHANGES_ID u32 | id i64 | 'u'            -> id i64 be of the change that undid this one
  *   entry    scope | KL_HISTORY_ID u32 | table u32 | _seq i64       of the version or tombstone that the commit wrote
  *            -> u8 flags (1 old row, 2 new row, 4 erased, 8 origin) | [v old _seq | s old row]
@@ -51,6 +52,8 @@ struct kl__change_record {
     int64_t at_us;
     /* true for agent changes and undos; otherwise the change omits the rows of tables without HISTORY */
     bool covers_all_tables;
+    /* true if the change is known to omit no row that a referential action wrote; always false in format 26 */
+    bool covers_cascades;
     bool is_undo;
     /* id of the undo that reverted this change; 0 if there is none, or if that undo was itself reverted */
     int64_t undone_by;
@@ -155,6 +158,10 @@ int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_
 enum kl_rc kl__journal_end(struct kl__writer *w, int64_t *ret_id, struct kl_err *err);
 
 /* ---- the start of a table's history (start.c) ---- */
+/* Reads the time from which a table's history is complete. If `snap` is NULL, reads the latest state. Returns
+ * KL_E_NOT_FOUND if the table keeps no history. */
+enum kl_rc kl__history_start(
+    struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err);
 /* Sets *ret_us to the time at which ALTER TABLE last rewrote all rows of the table, or to 0 if it never did. Older row
  * versions do not reflect that rewrite. */
 enum kl_rc kl__history_rewritten_at(

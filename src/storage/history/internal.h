@@ -35,10 +35,6 @@ void kl__history_rewritten_now(struct kl_engine *e, uint32_t table);
 void kl__history_put_start(struct kl_batch *b, uint32_t table, int64_t start_us);
 /* Decodes a stored start or rewrite time. Returns KL_E_CORRUPT if the value is too short. */
 enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, struct kl_err *err);
-/* Reads the time from which a table's history is complete. If `snap` is NULL, reads the latest state. Returns
- * KL_E_NOT_FOUND if the table keeps no history. */
-enum kl_rc kl__history_start(
-    struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err);
 /* Adds to the batch the time from which one partition's restored history is complete. It is stored under the key of a
  * hold for the unused file id 0, so that it is backed up, dropped and erased with the partition's history:
  *

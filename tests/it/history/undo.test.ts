@@ -265,6 +265,83 @@ describe('constraints', () => {
     assert.match((await undo(ann, deleted)).join(), /^21 skipped: the referenced row of u.t\d+ no longer exists/);
   });
 
+  for (const action of ['CASCADE', 'SET NULL', 'SET DEFAULT']) {
+    test(`fails if ${action} has changed a table without history`, async () => {
+      const lists = await table();
+      const key = `REFERENCES ${lists} ON DELETE ${action} ON UPDATE ${action}`;
+      const items = await table(`id INT PRIMARY KEY, v INT ${key}`, "TYPE = 'USER'");
+      await ann.all(
+        `INSERT INTO ${lists} VALUES (1), (2), (3), (4); INSERT INTO ${items} VALUES (1, 1), (2, 2), (4, 4)`,
+      );
+      const deleted = await change(ann, `DELETE FROM ${lists} WHERE id = 1`);
+      const moved = await change(ann, `UPDATE ${lists} SET id = 5 WHERE id = 2`);
+      const error = new RegExp(`cascade to table ${items} cannot be reverted, because the change has no history`);
+      await ann.fail(`UNDO ${deleted}`, undefined, error);
+      if (action === 'CASCADE') {
+        assert.match((await undo(ann, moved)).join(), /^2 skipped: .*,5 skipped: rows of .* still reference/);
+      } else {
+        await ann.fail(`UNDO ${moved}`, undefined, error);
+      }
+      assert.equal(await rows(ann, lists, 'id'), '3, 4, 5');
+      assert.deepEqual((await ann.rows(`SHOW CHANGE ${deleted}`)).slice(1), [[items, null, 'unknown', null, null]]);
+
+      const childless = await change(ann, `DELETE FROM ${lists} WHERE id = 3`);
+      assert.equal((await ann.rows(`SHOW CHANGE ${childless}`)).length, 1);
+      assert.deepEqual(await undo(ann, childless), ['3 returned']);
+      await undo(ann, await write(await agentOf(ann), `DELETE FROM ${lists} WHERE id = 4`));
+      assert.equal(await ann.value(`SELECT v FROM ${items} WHERE id = 4`), 4);
+      await root.ok(`ALTER TABLE ${items} SET (HISTORY = '1 day')`);
+      await ann.fail(`UNDO ${deleted}`, undefined, error);
+    });
+
+    test(`fails if ${action} has changed rows that the user may not write`, async () => {
+      const options = "TYPE = 'SHARED', HISTORY = '1 day'";
+      const rooms = await table(undefined, options);
+      const posts = await table(`id INT PRIMARY KEY, v INT REFERENCES ${rooms} ON DELETE ${action}, by TEXT`, options);
+      await root.all(`CREATE POLICY p ON ${rooms} USING (true); CREATE POLICY p ON ${posts} USING (by = current_user);
+        INSERT INTO ${rooms} VALUES (1), (2); INSERT INTO ${posts} VALUES (1, 1, 'ann'), (2, 1, 'bob'), (3, 2, 'bob')`);
+      const deleted = await change(ann, `DELETE FROM ${rooms} WHERE id = 1`);
+      const reason = `its cascade to table ${posts} cannot be reverted, because a policy, privilege or trigger rejects some of the rows`;
+      await ann.fail(`UNDO ${deleted}`, undefined, new RegExp(`cannot undo change ${deleted}: ${reason}$`, 'm'));
+      assert.equal(await rows(root, rooms, 'id'), '2');
+      await undo(root, deleted);
+      assert.equal(await rows(root, posts), '1 1, 2 1, 3 2');
+    });
+  }
+
+  test('UNDO ALL keeps only the changes whose cascades it cannot revert', async () => {
+    const lists = await table(undefined, "TYPE = 'USER'");
+    const items = await table(`id INT PRIMARY KEY, v INT REFERENCES ${lists} ON DELETE CASCADE`, "TYPE = 'USER'");
+    await ann.all(`INSERT INTO ${lists} VALUES (1, 'a'), (2, 'b'); INSERT INTO ${items} VALUES (1, 1)`);
+    await root.ok(`REVOKE INSERT ON ${items} FROM authenticated`);
+    const agent = await Agent.create(ann, 'cascading');
+    const deleted = await write(agent, `DELETE FROM ${lists} WHERE id = 1`);
+    await write(agent, `UPDATE ${lists} SET v = 'edited' WHERE id = 2`);
+    await ann.fail(`UNDO ${deleted}`, undefined, /cascade to table/);
+    assert.match(
+      (await undo(ann, "ALL BY TOKEN 'cascading'")).join(),
+      new RegExp(`^2 restored,- skipped: change ${deleted}: its cascade to table ${items} cannot be reverted`),
+    );
+    assert.equal(await rows(ann, lists), '2 b');
+
+    await root.ok(`GRANT INSERT ON ${items} TO authenticated`);
+    assert.deepEqual(await undo(ann, deleted), ['1 returned', '1 returned']);
+  });
+
+  test('restores a cascade whose policies depend on its own rows', async () => {
+    const options = "TYPE = 'SHARED', HISTORY = '1 day'";
+    const rooms = await table(undefined, options);
+    const members = await table(`id TEXT PRIMARY KEY, v INT REFERENCES ${rooms} ON DELETE CASCADE`, options);
+    const posts = await table(`id INT PRIMARY KEY, v INT REFERENCES ${rooms} ON DELETE CASCADE`, options);
+    await root.all(`CREATE POLICY p ON ${rooms} USING (v = current_user);
+      CREATE POLICY p ON ${members} USING (v IN (SELECT id FROM ${rooms} WHERE v = current_user));
+      CREATE POLICY p ON ${posts} USING (v IN (SELECT v FROM ${members} WHERE id = current_user));
+      INSERT INTO ${rooms} VALUES (1, 'ann'); INSERT INTO ${members} VALUES ('ann', 1); INSERT INTO ${posts} VALUES (7, 1)`);
+    const deleted = await change(ann, `DELETE FROM ${rooms} WHERE id = 1`);
+    assert.deepEqual(await undo(ann, deleted), ['1 returned', 'ann returned', '7 returned']);
+    assert.equal(await rows(ann, posts), '7 1');
+  });
+
   test('applies the current constraints and columns', async () => {
     const t = await table('id INT PRIMARY KEY, v TEXT, old TEXT');
     await ann.ok(`INSERT INTO ${t} VALUES (1, '1', 'x'), (2, 'two', 'x'), (3, NULL, 'x'), (4, '-4', 'x')`);
