@@ -30,6 +30,10 @@ static void put_cell(struct kl_buf *out, const json_t *cell, struct kl_type type
         kl_buf_puts(out, "NULL");
         return;
     }
+    if (type.id == KL_T_DOCUMENT) { /* the server generates a new id, and could mistake the old one for a copy */
+        kl_buf_printf(out, "'%lld'", (long long)KL_DOCUMENT_ID_MIN);
+        return;
+    }
     kl_buf_init(&text, KL_COPY_TEXT_MAX);
     kl_cli__cell_text(cell, type, &text);
     if (type.id == KL_T_FILE && text.len > 0 && text.data[text.len - 1] == '}' &&

@@ -199,8 +199,8 @@ static bool has_documents(const struct kl_table *t) {
 
 /* Rejects an id that comes from another table, because its content would not follow it. A query can read ids from any
  * partition or file. Other statements, such as that of a trigger, are checked against the user's and the shared
- * documents. If another Raft group stores those, only a backend or an administrator, who may be loading a dump, can
- * supply an id. */
+ * documents. If another Raft group stores those, the only accepted id is the placeholder of a dump, and only from a
+ * backend or an administrator. */
 static enum kl_rc reject_copied_document(struct kl__dml *d, const struct kl_column *c, int64_t id) {
     const struct kl_bound *bound = d->cmd->bound;
     if (bound != NULL && bound->plan->write != NULL && bound->plan->write->query != NULL &&
@@ -210,13 +210,14 @@ static enum kl_rc reject_copied_document(struct kl__dml *d, const struct kl_colu
 
     struct kl_engine *e = d->writer->engine;
     const struct kl_slice user = d->cmd->ctx->session->user;
+    bool is_placeholder = id == KL_DOCUMENT_ID_MIN && d->cmd->ctx->session->actor_role > KL_ROLE_USER;
     for (size_t i = 0; i < kl_cat_n_tables(d->writer->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(d->writer->cat, i);
         if (!t->has_files || !kl_table_is_stored(t) || (t->type == KL_TABLE_USER && user.len == 0)) {
             continue;
         }
         const struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
-        if (d->cmd->ctx->session->actor_role <= KL_ROLE_USER && !kl__owns_shard(e, scope.shard) && has_documents(t)) {
+        if (!is_placeholder && !kl__owns_shard(e, scope.shard) && has_documents(t)) {
             return reject_document(d, c);
         }
         struct kl_pinned size = {0};

@@ -281,7 +281,7 @@ describe('two groups', { concurrency: false }, () => {
     assert.equal(await ann.value('SELECT id FROM a.u WHERE id = 300'), 300);
   });
 
-  test("a user cannot copy a document's id to a table in another group", async () => {
+  test("neither a user nor a backend can copy a document's id to a table in another group", async () => {
     await zero.root().all(`CREATE USER TABLE a.pages (id INT PRIMARY KEY, content DOCUMENT);
       CREATE SHARED TABLE a.wiki (id INT PRIMARY KEY, content DOCUMENT); CREATE POLICY anyone ON a.wiki USING (true)`);
     const insert = (table: string, id: number) => `INSERT INTO a.${table} VALUES (${id}, '${2n ** 62n}')`;
@@ -292,6 +292,12 @@ describe('two groups', { concurrency: false }, () => {
     await ben.fail(insert('pages', 1), undefined, /another document/);
     await ann.ok(insert('wiki', 2));
     await zero.root().ok(`EXECUTE AS USER 'ben' (${insert('pages', 2)})`);
+
+    const asBen = (sql: string) => `EXECUTE AS USER 'ben' (${sql})`;
+    const shared = await zero.root().value('SELECT content FROM a.wiki');
+    const personal = await ben.value('SELECT content FROM a.pages');
+    await zero.root().fail(asBen(`INSERT INTO a.pages VALUES (3, '${shared}')`), undefined, /another document/);
+    await zero.root().fail(asBen(`INSERT INTO a.wiki VALUES (3, '${personal}')`), undefined, /another document/);
     if (own !== shard) await zero.root().ok(`CLUSTER MOVE SHARD ${own} TO GROUP 0`);
   });
 
