@@ -3,6 +3,11 @@
  * Each attempt at a file has its own session (client/migration.h), in which the server rejects statements that skip
  * other users' rows.
  *
+ * A row belongs to the file that it names. Its primary key, `version`, is the file's number, unless another file with
+ * that number was recorded first. It is then a negative hash of the name, so that the table keeps the definition that
+ * version 0.1.0 uses. A runner reaches such a file only after it has verified the row that has the number, so runners
+ * with different sets of files cannot record one file under two keys.
+ *
  * Runners coordinate only through that table. An ordinary file inserts its row in its own transaction, so the primary
  * key lets one runner commit it. In a no-transaction file, a runner claims a step by setting `running_since`, and keeps
  * the claim for the later steps, which may need its session. These updates are separate requests, which the session's
@@ -30,6 +35,7 @@
     "SELECT 1 FROM information_schema.columns WHERE table_schema = 'dba' AND table_name = 'migrations' "               \
     "AND column_name = 'breaking_at'"
 #define MARK_BREAKING "UPDATE dba.migrations SET breaking_at = now() WHERE version = %" PRId64
+#define FILE_ORDER "split_part(name, '_', 1)::bigint, name"
 #define INSERT_ROW "INSERT INTO dba.migrations (version, name, checksum, steps, applied_at) VALUES "
 /* Setting the statement timeout exempts the transaction from its own, which is shorter. */
 #define BEGIN_STEP "BEGIN; SELECT set_config('statement_timeout', current_setting('statement_timeout'), true)"
@@ -48,8 +54,8 @@ struct runner {
     struct kl_listed_requests requests;
     size_t n_summarized; /* number of pending files that are reported on one line, or 0 */
     /* The results of read_ledger: */
-    size_t n_recorded;  /* number of files that have a row; the others follow them, sorted by version */
-    const char *latest; /* name of the one with the highest number, or NULL */
+    size_t n_recorded;  /* number of files that have a row; the others follow them, in order */
+    const char *latest; /* name of the one that sorts last, or NULL */
     /* The progress that read_progress last found: */
     size_t applied; /* number of complete files; it exceeds list.n if the database is newer than the files */
     size_t steps;   /* number of complete steps of the next file */
@@ -66,10 +72,10 @@ static bool is_complete(const json_t *row) { return !json_is_null(json_object_ge
 
 static size_t steps_of(const json_t *row) { return (size_t)json_integer_value(json_object_get(row, "steps")); }
 
-/* Checks that a row of the ledger describes the file that has its number. Leading zeros may have changed. */
+/* Checks that a row of the ledger describes the file. */
 static bool verify(struct runner *r, const struct kl_migration *m, const json_t *row) {
     const char *name = kl_project__text(row, "name");
-    if (strcmp(name + strspn(name, "0"), m->name + strspn(m->name, "0")) != 0) {
+    if (!kl_migrate__has_name(m, name)) {
         return kl_project__fail(r->cli, RESTORE_HINT, MISSING_FILE, name);
     }
     kl_autofree char *checksum = kl_migrate__checksum(m, is_complete(row) ? SIZE_MAX : steps_of(row));
@@ -83,7 +89,7 @@ static bool read_progress(struct runner *r) {
     r->claimed = false;
     for (; r->applied < r->list.n; r->applied++) {
         const struct kl_migration *m = &r->list.files[r->applied];
-        kl_autofree char *sql = kl_xprintf("SELECT * FROM dba.migrations WHERE version = %" PRId64, m->version);
+        kl_autofree char *sql = kl_xprintf("SELECT * FROM dba.migrations WHERE version = %" PRId64, m->key);
         json_auto_t *rows = kl_project__rows(r->cli, sql);
         const json_t *row = json_array_get(rows, 0);
         if (row == NULL) {
@@ -101,10 +107,10 @@ static bool read_progress(struct runner *r) {
     return true;
 }
 
-/* Checks a row of the ledger against the skipped blank file that has its number, if there is one. */
-static bool verify_blank(struct runner *r, int64_t version, const json_t *row) {
+/* Checks a row of the ledger against the skipped blank file that it names, if there is one. */
+static bool verify_blank(struct runner *r, const json_t *row) {
     for (size_t i = r->list.n; i < r->list.n + r->list.n_blank; i++) {
-        if (r->list.files[i].version == version) {
+        if (kl_migrate__has_name(&r->list.files[i], kl_project__text(row, "name"))) {
             return verify(r, &r->list.files[i], row);
         }
     }
@@ -117,34 +123,46 @@ static void report_blank(const struct runner *r) {
     }
 }
 
+/* Chooses the keys of the files that have no row yet. */
+static void assign_keys(struct runner *r) {
+    for (size_t i = r->n_recorded; i < r->list.n; i++) {
+        struct kl_migration *m = &r->list.files[i];
+        bool is_taken = false;
+        for (size_t k = 0; k < i; k++) {
+            is_taken |= r->list.files[k].key == m->version;
+        }
+        m->key = is_taken ? kl_migrate__name_key(m) : m->version;
+    }
+}
+
 /* Reads the whole ledger, and moves the files that have a row to the front of the list, in the order in which they were
  * applied. A row without a file is valid only if it belongs to a later release. */
 static bool read_ledger(struct runner *r) {
-    json_auto_t *rows =
-        kl_project__rows(r->cli, "SELECT * FROM dba.migrations ORDER BY applied_at NULLS LAST, version");
+    json_auto_t *rows = kl_project__rows(
+        r->cli, "SELECT *, version::text AS row_key FROM dba.migrations ORDER BY applied_at NULLS LAST, " FILE_ORDER);
     struct kl_migration *files = r->list.files;
-    const int64_t highest = r->list.n > 0 ? files[r->list.n - 1].version : -1;
-    const char *first_unknown = NULL, *inserted = NULL; /* `inserted` is an unknown row with a number below `highest` */
+    const char *last = r->list.n > 0 ? files[r->list.n - 1].name : NULL;
+    const char *first_unknown = NULL, *inserted = NULL; /* `inserted` is an unknown row that sorts before `last` */
     size_t n_recorded = 0, i;
     json_t *row;
     json_array_foreach(rows, i, row) {
         const char *name = kl_project__text(row, "name");
-        const int64_t version = strtoll(name, NULL, 10);
         size_t at = n_recorded;
-        while (at < r->list.n && files[at].version != version) {
+        while (at < r->list.n && !kl_migrate__has_name(&files[at], name)) {
             at++;
         }
         if (at == r->list.n) {
-            if (!verify_blank(r, version, row)) {
+            if (!verify_blank(r, row)) {
                 return false;
             }
             first_unknown = first_unknown != NULL ? first_unknown : name;
-            inserted = version < highest ? name : inserted;
+            inserted = last != NULL && kl_migrate__order(name, last) < 0 ? name : inserted;
             continue;
         }
         if (inserted != NULL) {
             return kl_project__fail(r->cli, RESTORE_HINT, MISSING_FILE, inserted);
         }
+        files[at].key = strtoll(kl_project__text(row, "row_key"), NULL, 10);
         const struct kl_migration m = files[at];
         if (!verify(r, &m, row)) {
             return false;
@@ -152,7 +170,7 @@ static bool read_ledger(struct runner *r) {
         memmove(&files[n_recorded + 1], &files[n_recorded], (at - n_recorded) * sizeof(*files));
         files[n_recorded++] = m;
         r->applied += is_complete(row);
-        r->latest = r->latest == NULL || version > strtoll(r->latest, NULL, 10) ? m.name : r->latest;
+        r->latest = r->latest == NULL || kl_migrate__order(m.name, r->latest) > 0 ? m.name : r->latest;
     }
 
     if (first_unknown != NULL && r->applied < r->list.n) {
@@ -160,6 +178,7 @@ static bool read_ledger(struct runner *r) {
     }
     r->applied += first_unknown != NULL;
     r->n_recorded = n_recorded;
+    assign_keys(r);
     return rows != NULL && read_progress(r);
 }
 
@@ -192,7 +211,7 @@ static bool check_order(struct runner *r) {
             return kl_project__fail(r->cli, hint, "%s precedes %s by number, but follows it by name", earlier, later);
         }
     }
-    if (first >= r->list.n || r->latest == NULL || r->list.files[first].version > strtoll(r->latest, NULL, 10) ||
+    if (first >= r->list.n || r->latest == NULL || kl_migrate__order(r->list.files[first].name, r->latest) > 0 ||
         r->cli->options.project.out_of_order) {
         return true;
     }
@@ -348,7 +367,7 @@ static enum outcome run_transaction(struct runner *r, const struct kl_migration 
     const size_t split = n_settings < m->n_steps ? m->steps[n_settings].offset : m->text.len;
     kl_autofree char *checksum = kl_migrate__checksum(m, m->n_steps);
     kl_autofree char *insert =
-        kl_xprintf(INSERT_ROW "(%" PRId64 ", '%s', '%s', %zu, now())", m->version, m->name, checksum, m->n_steps);
+        kl_xprintf(INSERT_ROW "(%" PRId64 ", '%s', '%s', %zu, now())", m->key, m->name, checksum, m->n_steps);
 
     enum outcome outcome = run_sql(r, KL_S("BEGIN"));
     if (outcome == DONE && n_settings > 0) {
@@ -367,7 +386,7 @@ static enum outcome run_transaction(struct runner *r, const struct kl_migration 
     if (outcome == DONE && has_releases(r) && (m->allow_breaking || r->requests.n_broken > 0)) {
         /* Deferred triggers must still run with the file's role. */
         kl_autofree char *mark =
-            kl_xprintf("SET CONSTRAINTS ALL IMMEDIATE; " KL_MIGRATE_AS_LOGIN MARK_BREAKING, m->version);
+            kl_xprintf("SET CONSTRAINTS ALL IMMEDIATE; " KL_MIGRATE_AS_LOGIN MARK_BREAKING, m->key);
         outcome = run_sql(r, kl_slice_str(mark));
     }
     if (outcome == DONE) {
@@ -430,12 +449,12 @@ static bool apply_transaction(struct runner *r, const struct kl_migration *m) {
 static int64_t finish_step(struct runner *r, const struct kl_migration *m, bool done, bool continues) {
     size_t steps = r->steps + done;
     if (steps == 0) {
-        return kl_project__execute(r->cli, "DELETE FROM dba.migrations" WHERE_STEP, m->version, steps);
+        return kl_project__execute(r->cli, "DELETE FROM dba.migrations" WHERE_STEP, m->key, steps);
     }
     kl_autofree char *checksum = kl_migrate__checksum(m, steps);
     int64_t count = kl_project__execute(r->cli,
         "UPDATE dba.migrations SET running_since = %s, steps = %zu, checksum = '%s', applied_at = %s" WHERE_STEP,
-        continues ? "now()" : "NULL", steps, checksum, steps >= m->n_steps ? "now()" : "NULL", m->version, r->steps);
+        continues ? "now()" : "NULL", steps, checksum, steps >= m->n_steps ? "now()" : "NULL", m->key, r->steps);
     if (count > 0 && steps >= m->n_steps) {
         report_applied(r, m);
     }
@@ -470,7 +489,7 @@ static bool is_outcome_unknown(const struct kl_reply *reply) {
 
 /* Records in the row of a no-transaction file that it is breaking. Returns false after reporting an error. */
 static bool mark_breaking(struct runner *r, const struct kl_migration *m) {
-    return !has_releases(r) || kl_project__execute(r->cli, MARK_BREAKING, m->version) >= 0;
+    return !has_releases(r) || kl_project__execute(r->cli, MARK_BREAKING, m->key) >= 0;
 }
 
 /* Checks the listed requests for a step, and marks the file if a break has taken effect or is about to commit. */
@@ -594,14 +613,14 @@ static bool check_after_step(struct runner *r, const struct kl_migration *m) {
  * another runner claims the step first. */
 static bool claim_and_run(struct runner *r, const struct kl_migration *m) {
     kl_autofree char *checksum = kl_migrate__checksum(m, 0);
-    if (kl_project__execute(r->cli, INSERT_ROW "(%" PRId64 ", '%s', '%s', 0, NULL) ON CONFLICT DO NOTHING", m->version,
+    if (kl_project__execute(r->cli, INSERT_ROW "(%" PRId64 ", '%s', '%s', 0, NULL) ON CONFLICT DO NOTHING", m->key,
             m->name, checksum) < 0) {
         return false;
     }
     int64_t claimed = kl_project__execute(r->cli,
         "UPDATE dba.migrations SET running_since = now()" WHERE_STEP
         " AND ltrim(name, '0') = '%s' AND running_since IS NULL",
-        m->version, r->steps, m->name + strspn(m->name, "0"));
+        m->key, r->steps, kl_migrate__identity(m->name));
     if (claimed > 0 && m->allow_breaking && !mark_breaking(r, m)) {
         finish_step(r, m, false, false);
         return false;
@@ -760,8 +779,8 @@ static bool baseline(struct runner *r, const char *path) {
     for (size_t i = r->applied; i <= last; i++) {
         const struct kl_migration *m = &r->list.files[i];
         kl_autofree char *checksum = kl_migrate__checksum(m, m->n_steps);
-        kl_buf_printf(&values, "%s(%" PRId64 ", '%s', '%s', %zu, now())", i > r->applied ? ", " : "", m->version,
-            m->name, checksum, m->n_steps);
+        kl_buf_printf(&values, "%s(%" PRId64 ", '%s', '%s', %zu, now())", i > r->applied ? ", " : "", m->key, m->name,
+            checksum, m->n_steps);
     }
     bool ok = kl_project__execute(r->cli, INSERT_ROW "%.*s", KL_FMT(kl_buf_view(&values))) >= 0;
     for (size_t i = r->applied; ok && i <= last; i++) {
@@ -777,7 +796,8 @@ static bool show_breaking(struct kl_cli *cli) {
         return n_found == 0;
     }
     json_auto_t *rows = kl_project__rows(cli,
-        "SELECT name, breaking_at::text AS time FROM dba.migrations WHERE breaking_at IS NOT NULL ORDER BY version");
+        "SELECT name, breaking_at::text AS time FROM dba.migrations WHERE breaking_at IS NOT NULL "
+        "ORDER BY " FILE_ORDER);
     json_t *row;
     size_t i;
     json_array_foreach(rows, i, row) {

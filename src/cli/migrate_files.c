@@ -41,9 +41,28 @@ char *kl_migrate__checksum(const struct kl_migration *m, size_t n_steps) {
     return checksum;
 }
 
-static int by_version(const void *a, const void *b) {
-    const struct kl_migration *x = a, *y = b;
-    return x->version != y->version ? (x->version > y->version) - (x->version < y->version) : strcmp(x->name, y->name);
+int kl_migrate__order(const char *a, const char *b) {
+    const int64_t x = strtoll(a, NULL, 10), y = strtoll(b, NULL, 10);
+    return x != y ? (x > y) - (x < y) : strcmp(a, b);
+}
+
+bool kl_migrate__has_name(const struct kl_migration *m, const char *name) {
+    return strcmp(kl_migrate__identity(m->name), kl_migrate__identity(name)) == 0;
+}
+
+int64_t kl_migrate__name_key(const struct kl_migration *m) {
+    const char *identity = kl_migrate__identity(m->name);
+    unsigned char digest[SHA256_DIGEST_LENGTH];
+    SHA256((const unsigned char *)identity, strlen(identity), digest);
+    int64_t hash = 0;
+    for (size_t i = 0; i < 7; i++) {
+        hash = hash << 8 | digest[i];
+    }
+    return -1 - hash;
+}
+
+static int compare_files(const void *a, const void *b) {
+    return kl_migrate__order(((const struct kl_migration *)a)->name, ((const struct kl_migration *)b)->name);
 }
 
 /* Lists the files in the order of their numbers, without reading them. A missing directory has no files. */
@@ -75,12 +94,15 @@ static bool list_files(struct kl_migrations *list, struct kl_cli *cli) {
         globfree(&found);
     }
 
-    qsort(list->files, list->n, sizeof(*list->files), by_version);
+    qsort(list->files, list->n, sizeof(*list->files), compare_files);
     for (size_t i = 1; ok && i < list->n; i++) {
-        if (list->files[i - 1].version == list->files[i].version) {
-            const char *hint = "Renumber the file that has not been applied.";
-            ok = kl_project__fail(
-                cli, hint, "%s and %s have the same number", list->files[i - 1].name, list->files[i].name);
+        const struct kl_migration *m = &list->files[i];
+        for (size_t k = i; ok && k-- > 0 && list->files[k].version == m->version;) {
+            if (kl_migrate__has_name(m, list->files[k].name)) {
+                const char *hint = "Rename the file that has not been applied.";
+                ok =
+                    kl_project__fail(cli, hint, "%s and %s differ only in leading zeros", list->files[k].name, m->name);
+            }
         }
     }
     return ok;

@@ -93,6 +93,7 @@ void kl_local_server_stop(struct kl_local_server *server);
 /* ---- migrate_files.c; these functions return false after reporting an error ---- */
 struct kl_migration {
     int64_t version;
+    int64_t key; /* the `version` of its row in the ledger, which a runner sets when it has read the ledger */
     char *path;
     const char *name; /* points into `path`; needs no escaping in an SQL string */
     struct kl_buf text;
@@ -101,10 +102,18 @@ struct kl_migration {
     bool no_transaction, allow_breaking, is_blank;
 };
 struct kl_migrations {
-    struct kl_migration *files; /* sorted by version, until a runner moves the applied ones to the front */
+    struct kl_migration *files; /* in kl_migrate__order, until a runner moves the applied ones to the front */
     size_t n;
     size_t n_blank; /* number of skipped blank files, which follow the first n */
 };
+/* Compares two file names by their numbers, and then as strings. */
+int kl_migrate__order(const char *a, const char *b);
+/* Returns the part of a file name that identifies a migration. It omits leading zeros, which may change. */
+static inline const char *kl_migrate__identity(const char *name) { return name + strspn(name, "0"); }
+/* Returns true if a file name or a name in the ledger refers to this migration. */
+bool kl_migrate__has_name(const struct kl_migration *m, const char *name);
+/* Returns a negative number that depends only on the migration's identity. */
+int64_t kl_migrate__name_key(const struct kl_migration *m);
 /* Reads and validates the migration files into a zeroed list, and sets aside the blank ones at its end. The
  * caller deinitializes the list in either case. */
 bool kl_migrations_init(struct kl_migrations *list, struct kl_cli *cli);

@@ -150,6 +150,46 @@ test('a file that precedes an applied one needs --out-of-order, and the previous
   assert.match(await p.run('rm migrations/3_theirs.sql; kalam migrate', 1), /3_theirs.sql was applied, but/);
 });
 
+test('files with one number run once each, in the order of their names', async (t) => {
+  const p = await setup(t);
+  const append = (digit: number) => `UPDATE app.counter SET n = n * 10 + ${digit} WHERE id = 1;`;
+  p.write('migrations/2_b.sql', append(1));
+  p.write('migrations/2_c.sql', `${STEPWISE}${append(2)}SELECT 1 / 0;`);
+  p.write('migrations/2_d.sql', `-- kalam: allow-breaking\n${append(4)}`);
+  assert.match(await p.run('kalam migrate', 1), /division by zero/);
+  assert.match(await p.run('kalam migrate status'), /^applied +2_b.sql\nstarted +2_c.sql .*\npending +2_d.sql$/m);
+  p.write('migrations/2_c.sql', STEPWISE + append(2) + append(3));
+  await Promise.all([1, 2, 3].map(() => p.run('kalam migrate')));
+  assert.equal(await p.count(), 1234);
+  assert.deepEqual((await p.run('kalam migrate status')).match(/^breaking +\S+/gm), ['breaking 2_d.sql']);
+
+  p.write('migrations/2_a.sql', append(5));
+  assert.match(await p.run('kalam migrate', 1), /2_a.sql precedes 2_d.sql, which is already applied/);
+  await p.run('kalam migrate --out-of-order');
+  p.write('migrations/2_e.sql', append(6));
+  await p.run('kalam migrate');
+  assert.equal(await p.count(), 123456);
+
+  assert.match(await p.run('mv migrations/2_{e,f}.sql; kalam migrate', 1), /2_e.sql was applied, but/);
+  assert.match(await p.run('mv migrations/2_f.sql 2_e.sql; kalam migrate'), /database is newer/);
+  assert.match(await p.run('mv 2_e.sql migrations; mv migrations/2_c.sql .; kalam migrate', 1), /2_c.sql was applied/);
+  assert.match(await p.run('mv 2_c.sql migrations/02_c.sql; kalam migrate'), /up to date/);
+  assert.match(await p.run('cp migrations/{0,}2_c.sql; kalam migrate', 1), /differ only in leading zeros/);
+  assert.equal(await p.count(), 123456);
+});
+
+test('baseline and --check tell files with one number apart', async (t) => {
+  const p = await setup(t);
+  await p.root.all(START);
+  for (const name of ['1_then', '1_third']) p.write(`migrations/${name}.sql`, COUNT);
+  assert.match(await p.run('kalam migrate baseline 1_then.sql'), /^marked +1_start.sql\nmarked +1_then.sql$/m);
+  assert.match(await p.run('kalam migrate status'), /^applied +1_start.sql\napplied +1_then.sql\npending +1_third/m);
+  await p.run('kalam migrate');
+  assert.equal(await p.count(), 1);
+  p.write('migrations/1_unwanted.sql', 'ALTER TABLE app.notes DROP body');
+  assert.match(await p.run('kalam migrate --check', 1), /1_unwanted.sql can break older clients/);
+});
+
 test('nothing is applied if the pending files sort differently by name and by number', async (t) => {
   const p = await setup(t);
   p.write('migrations/20260517090000_chat.sql', COUNT);
@@ -458,7 +498,7 @@ test('a failing file changes nothing, and applied files cannot change', async (t
   p.write('migrations/0002_tags.sql', valid + COUNT);
   assert.match(await p.run('kalam migrate', 1), /0002_tags.sql was modified/);
   assert.match(await p.run('mv migrations/{0002,0}_tags.sql; kalam migrate', 1), /0002_tags.sql was applied, but/);
-  assert.match(await p.run('mv migrations/{0,1}_tags.sql; kalam migrate', 1), /same number/);
+  assert.match(await p.run('mv migrations/{0,1}_tags.sql; kalam migrate', 1), /0002_tags.sql was applied, but/);
   assert.match(await p.run('mv migrations/{1,3}_tags.sql; kalam migrate', 1), /file is missing/);
   assert.match(await p.run('rm migrations/3_tags.sql; kalam migrate'), /database is newer/);
 

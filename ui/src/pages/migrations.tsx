@@ -18,6 +18,9 @@ interface Migration {
   applied_by: string | null;
 }
 
+/** Sorts by the file's name, because `version` is negative if an earlier file has the same number. */
+const NEWEST_FIRST = "SELECT * FROM dba.migrations ORDER BY split_part(name, '_', 1)::bigint DESC, name DESC";
+
 /** Explains how to complete a `no-transaction` file, of which only some statements have been applied. */
 function Incomplete({ of: { name, steps, running_since: since } }: { of: Migration }) {
   return (
@@ -40,7 +43,7 @@ function Incomplete({ of: { name, steps, running_since: since } }: { of: Migrati
 }
 
 export default function Migrations() {
-  const migrations = useSqlIfExists<Migration>('dba.migrations', 'SELECT * FROM dba.migrations ORDER BY version DESC');
+  const migrations = useSqlIfExists<Migration>('dba.migrations', NEWEST_FIRST);
   const incomplete = migrations.value?.find((one) => !one.applied_at);
   return (
     <Page title="Migrations" follows>
