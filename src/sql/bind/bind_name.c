@@ -148,8 +148,9 @@ static enum kl_rc fail_no_table(
     if (name->ns.len == 0 || kl_slice_ieq_str(name->ns, "public")) {
         hint_namespace(ctx, name->name, err);
     } else if (kl_slice_ieq_str(ns, "auth") && kl_slice_ieq_str(name->name, "users")) {
-        kl_err_hint(err, "The server creates this table when DDL first references it, as in " KL_ACCOUNT_TABLE_REFERENCE
-                         ". To share information between users, create a table of profiles.");
+        kl_err_hint(err,
+            "The server creates this table when DDL first references it, as in " KL_ACCOUNT_TABLE_REFERENCE
+            ". To share information between users, create a table of profiles. CREATE USER adds its rows.");
     }
     if (err != NULL && err->hint[0] == '\0') {
         hint_similar(ctx, ns, name->name, err);

@@ -12,7 +12,8 @@ static const struct feature {
         {" vault.secrets vault.decrypted_secrets ", " vault.create_secret vault.update_secret ",
             " supabase_vault vault "}},
     {"sending HTTP requests from SQL",
-        "Publish the changed rows to a topic, and deliver them with a webhook connector.",
+        "Insert a row instead, and deliver it to a webhook with CREATE CONNECTOR name FROM TABLE table TO WEBHOOK "
+        "'url'.",
         {" net.http_request_queue net._http_response ",
             " net.http_get net.http_post net.http_delete supabase_functions.http_request http http_get http_post "
             "http_put http_patch http_delete http_head http_header ",

@@ -2,6 +2,7 @@
  * expression for each cell. Casts to the column's type, defaults and NOT NULL checks are applied when the row is built
  * (write_row.c), because a cell's type may be unknown until its value is available. Any other source is bound as a
  * query whose columns correspond to the targets (bind_source.c). */
+#include "catalog/account_table.h"
 #include "sql/plan/insert_owners.h"
 #include "sql/statement/write.h"
 
@@ -23,7 +24,10 @@ static enum kl_rc bind_target(struct kl_binder *b, const PgQuery__ResTarget *r, 
             memcpy(hint, err->hint, sizeof(hint));
         }
         kl_fail_state_at(err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "Column '%.*s' does not exist", KL_FMT(name));
-        if (hint[0]) {
+        if (kl_table_has_accounts(
+                b->table)) { /* a seed script names Supabase's other columns, and no name would work */
+            kl_err_hint(err, "Use CREATE USER instead of inserting into auth.users.");
+        } else if (hint[0]) {
             kl_err_hint(err, "%s", hint);
         }
         return KL_E_EXEC;

@@ -7,9 +7,11 @@ import { test } from 'node:test';
 import { promisify } from 'node:util';
 import { Postgres, pgBin } from '../lib/pg.js';
 import { FakeProvider } from '../lib/providers.js';
+import { eventually } from '../lib/random.js';
 import { build, cleanEnv, makeTempDir, Server } from '../lib/server.js';
 import { connect, dataOf, supabaseConfig } from '../lib/supabase.js';
 import { fails, ok } from '../lib/supabase_auth.js';
+import { Receiver } from '../lib/webhooks.js';
 
 const guide = readFileSync(new URL('../../../docs/guides/from-supabase.md', import.meta.url), 'utf8');
 const blocks = (kind: string) =>
@@ -103,4 +105,19 @@ test('the guide copies the accounts and rows of a project', { skip: Postgres.mis
   for (const attempt of [logIn('banned'), withGoogle('1003'), logIn('unconfirmed'), logIn('dee')]) {
     await fails(attempt, 400, 'invalid_credentials');
   }
+});
+
+test("the guide's replacements create an account and call a URL", async (t) => {
+  const [server, receiver] = await Promise.all([Server.start(), Receiver.start(t)]);
+  t.after(() => server.stop());
+  const root = server.root();
+  assert.match((await root.fail(`INSERT INTO auth.users (id) VALUES ('${cy}')`)).hint!, /CREATE USER/);
+
+  const example = (word: string) => blocks('sql').find((sql) => sql.includes(word))!;
+  await root.all(blocks('sql')[0]);
+  await root.all(example('create user'));
+  await root.all(example('webhook').replace(/'https:.*'/, `'${receiver.url}' with (private = true)`));
+  await root.all(`INSERT INTO todos (user_id, task) SELECT id, 'Buy milk' FROM profiles;
+    UPDATE todos SET done_at = now() WHERE true`);
+  await eventually(() => assert.deepEqual(receiver.accepted[0]?.data.row.body, { task: 'Buy milk' }));
 });
