@@ -88,11 +88,11 @@ install_set() {
 [ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc \
     psql17 postgres18 kafka flink tink aws python-sdk assistant-web web-push team-chat-web \
     programs-node programs-python lobehub activerecord \
-    react-native nextjs vue copilotkit synapse supabase-python supabase-kotlin
+    react-native nextjs vue copilotkit synapse supabase-js supabase-python supabase-kotlin
 for name in "$@"; do
     case "$name" in
     node | mcp | durable-streams | prisma | prisma6 | assistant-web | programs-node | react-native | nextjs | \
-        vue | web-push | team-chat-web | copilotkit)
+        vue | web-push | team-chat-web | copilotkit | supabase-js)
         install_set "$name" npm from_npm
         ;;
     python | python-sdk | dbt | mcp-python | mcp-python1 | tink | aws | programs-python | synapse | supabase-python)
