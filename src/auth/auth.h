@@ -102,6 +102,7 @@ struct kl_session {
     /* The store (sql/settings/settings.h) of the connection, or else of the running request. It is NULL in a
      * subscription, whose result other sessions may share. */
     struct kl_settings *settings;
+    uint64_t path_version;            /* the version of `settings` when `ns` was chosen; see kl_session_has_new_path */
     const struct kl_clauses *clauses; /* the SET clauses of the innermost function that has any, or NULL */
 };
 

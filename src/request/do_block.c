@@ -10,11 +10,22 @@
 #include "request/routine_host.h"
 #include "request/settings.h"
 #include "sql/bind/routine/call.h"
+#include "sql/bind/search_path.h"
 #include "sql/exec/exec.h"
 #include "storage/writer/pool.h"
 #include "txn/open.h"
 
 #define SAVEPOINT KL_S("") /* a name that SQL cannot specify */
+
+static struct kl__session_path path_of(const struct kl_session *s) {
+    return (struct kl__session_path){s->ns, s->path_version, s->in_view};
+}
+
+static void restore_path(struct kl_session *s, struct kl__session_path path) {
+    s->ns = path.ns;
+    s->path_version = path.version;
+    s->in_view = path.in_view;
+}
 
 /* ---- the sink ---- */
 
@@ -78,6 +89,23 @@ static enum kl_rc check_ambiguity(struct kl__run *r, struct kl__do_block *block)
     return kl_routine_check_ambiguity(&block->ambiguity, &block->frame, block->part.sql, 0, r, r->err);
 }
 
+/* Gives the request's session the search path of the next statement, in the block's arena, which has been reset. */
+static enum kl_rc follow_path(struct kl__run *r, struct kl__do_block *block) {
+    struct kl_session *session = &r->request->session;
+    if (block->follows_path) {
+        restore_path(session, block->own_path);
+    }
+    block->follows_path = kl_session_has_new_path(session);
+    if (!block->follows_path) {
+        return KL_OK;
+    }
+    block->own_path = path_of(session);
+    struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
+    enum kl_rc rc = kl_sql_follow_path(cat, session, &block->arena, r->err);
+    kl_cat_release(cat);
+    return rc;
+}
+
 /* Makes the SQL of the current instruction the request's statement list, and binds it unless it has several
  * actions. Sets *ret_is_plain if it has one plan. */
 static enum kl_rc load_statement(struct kl__run *r, struct kl__do_block *block, bool *ret_is_plain) {
@@ -93,6 +121,7 @@ static enum kl_rc load_statement(struct kl__run *r, struct kl__do_block *block, 
     r->txn = NULL;
     kl_arena_reset(&block->arena);
 
+    KL_TRY(follow_path(r, block));
     KL_TRY(kl__run_split(r, &block->part, 1));
     *ret_is_plain = r->n_stmts == 1 && r->stmts[0].step == NULL && r->stmts[0].n_pieces == 0;
     if (*ret_is_plain || r->stmts[0].step != NULL) {
@@ -188,8 +217,7 @@ static void finish(struct kl__run *r) {
     kl_clauses_leave(&block->clauses, &r->request->session);
     r->do_block = block->outer.block;
     r->do_routine = r->do_block != NULL ? r->do_block->frame.routine : NULL;
-    r->request->session.ns = block->outer.ns;
-    r->request->session.in_view = block->outer.in_view;
+    restore_path(&r->request->session, block->outer.path);
     r->request->session.in_definer = block->outer.in_definer;
     r->stmts = block->outer.stmts;
     r->n_stmts = block->outer.n;
@@ -294,8 +322,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
             .arena = {.limit = r->request->arena->limit, .charge = r->ctx.charge},
             .run = run,
             .outer = {r->stmts, r->n_stmts, r->cap_stmts, r->current, r->started_ns, r->request->sink,
-                r->compound_results, r->do_block, r->request->session.ns, r->request->session.in_view,
-                r->request->session.in_definer}};
+                r->compound_results, r->do_block, path_of(&r->request->session), r->request->session.in_definer}};
         struct kl_arena *arena = r->do_block != NULL ? r->do_block->frame.arena : kl__compound_arena(r);
         r->rc = kl_routine_start(&block->frame, call != NULL ? call->statements : s->bound.plan->block, arena, r->err);
     }

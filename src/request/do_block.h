@@ -6,6 +6,13 @@
 #include "request/run.h"
 #include "sql/bind/routine/dynamic.h"
 
+/* The fields of a session that determine its search path. */
+struct kl__session_path {
+    struct kl_slice ns;
+    uint64_t version;
+    bool in_view;
+};
+
 struct kl__do_block {
     struct kl_routine_host host;
     struct kl__run *request;
@@ -14,6 +21,9 @@ struct kl__do_block {
     unsigned depth;
     struct kl_frame frame;
     struct kl_clauses clauses; /* in the session of the request while the block runs */
+    /* If the current statement follows a changed search_path, the block's own path, to which a rollback can return. */
+    struct kl__session_path own_path;
+    bool follows_path;
     struct kl_sink sink;
     struct kl_routine_result result;
     struct kl_exec_part part;
@@ -31,8 +41,8 @@ struct kl__do_block {
         struct kl_sink *sink;
         struct kl__compound_results *compound_results;
         struct kl__do_block *block;
-        struct kl_slice ns;
-        bool in_view, in_definer;
+        struct kl__session_path path;
+        bool in_definer;
     } outer; /* the state of the request or of the calling block */
 };
 

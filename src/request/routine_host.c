@@ -12,6 +12,7 @@
  * A writer thread has no workspace. It runs triggers directly over its pending batch, so that they cannot conflict.
  * That batch has no earlier states to read. A routine that needs one, or more time, returns KL_E_NEEDS_POOL. */
 #include "request/routine_host.h"
+#include "request/account_request.h"
 #include "request/attempt.h"
 #include "request/do_block.h"
 #include "request/function_call.h"
@@ -24,6 +25,7 @@
 #include "request/settings.h"
 #include "request/txn/execute.h"
 #include "sql/bind/routine/call.h"
+#include "sql/bind/search_path.h"
 #include "sql/command/command.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/expr/node.h"
@@ -521,10 +523,19 @@ static enum kl_rc run_nested(struct kl__routine_host *host, struct kl_frame *f, 
         .arena.charge = r->writer->scratch.charge,
         .worker.engine = r->engine,
         .sees_writes = host->base.sees_writes};
+    struct kl_session moved;
+    enum kl_rc rc = KL_OK;
+    if (kl_session_has_new_path(session)) {
+        moved = *session;
+        session = &moved;
+        rc = kl_sql_follow_path(r->writer->cat, &moved, &n.arena, err);
+    }
     struct suspended other = {
         .session = session, .steps = r->ctx.steps, .reads_before = r->writer->reads_before && !n.sees_writes};
     exchange(host, &other);
-    enum kl_rc rc = run_instruction(&n, ret, err);
+    if (rc == KL_OK) {
+        rc = run_instruction(&n, ret, err);
+    }
     exchange(host, &other);
 
     n.worker.scratch.charge = r->ctx.charge; /* the chunk that kl__worker_end has kept is still charged */
@@ -642,6 +653,35 @@ static enum kl_rc set_timeout(struct kl_routine_host *base, const char *value, s
     return kl__set_local_timeout(KL_CONTAINER_OF(base, struct kl__routine_host, base)->txn->run, value, err);
 }
 
+/* Implements kl_func_host.check_path. Over HTTP, the client's statements belong to the request's namespace, where they
+ * may have been allowed, so no change may outlast the current one. */
+static enum kl_rc check_path(struct kl_routine_host *base, const struct kl_session *caller, bool is_local,
+    struct kl_slice *value, struct kl_err *err) {
+    const struct kl__run *r = KL_CONTAINER_OF(base, struct kl__routine_host, base)->txn->run;
+    if (caller->connection != NULL || kl__account_hook_of(r->request) != NULL) {
+        return KL_OK; /* later statements follow the path, or are the server's, whose names are qualified */
+    }
+    const struct kl__stmt *last = &r->stmts[r->n_stmts - 1], *current = &r->stmts[r->current];
+    struct kl_slice ns = r->request->session.ns;
+    for (const struct kl__do_block *block = r->do_block; block != NULL; block = block->outer.block) {
+        last = &block->outer.stmts[block->outer.n - 1];
+        current = &block->outer.stmts[block->outer.i];
+        ns = block->outer.path.ns;
+    }
+    if (value->ptr == NULL && ns.len > 0 && !kl_slice_eq_str(ns, "default")) {
+        *value = ns;
+    }
+
+    bool is_last = current->number == last->number && !r->request->keep_transaction;
+    bool is_restored = is_local && (is_only_statement(r) || kl_session_restores_path(caller));
+    if (is_last || is_restored) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "over HTTP, a function cannot change search_path for the client's later statements");
+    kl_err_hint(err, "Use SET LOCAL in a function that has the clause SET search_path, or run the statement alone.");
+    return KL_E_UNSUPPORTED;
+}
+
 /* Discards the changes and the locks of a failed block. */
 static void roll_back_block(struct kl__routine_host *host, struct kl__block_savepoint *savepoint) {
     struct kl__workspace *ws = host->txn->ws;
@@ -699,13 +739,15 @@ static enum kl_rc user_exists(
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
     KL_ASSERT(x->run->ctx.routines == NULL);
     kl__settings_begin_attempt(x->run);
-    *host = (struct kl__routine_host){
-        .base = {.run = run_statement,
-            .begin_block = begin_block,
-            .end_block = end_block,
-            .set_timeout = set_timeout,
-            .depth = kl__block_depth(x->run),
-            .functions = {.lock = kl__lock_advisory, .read_document = kl__read_document, .user_exists = user_exists}},
+    *host = (struct kl__routine_host){.base = {.run = run_statement,
+                                          .begin_block = begin_block,
+                                          .end_block = end_block,
+                                          .set_timeout = set_timeout,
+                                          .depth = kl__block_depth(x->run),
+                                          .functions = {.lock = kl__lock_advisory,
+                                              .read_document = kl__read_document,
+                                              .user_exists = user_exists,
+                                              .check_path = check_path}},
         .txn = x,
         .reads = {.record = kl__txn_note_lookup,
             .record_search = kl__txn_note_search,

@@ -20,11 +20,13 @@ bool kl__settings_begin(struct kl__run *r) {
     r->timeout_is_explicit = x->sets_timeout;
     if (x->session.connection != NULL) {
         KL_ASSERT(x->session.settings == x->session.connection->settings);
+        x->session.path_version = kl_settings_version(x->session.settings);
         return true;
     }
 
     kl_settings_init(&r->settings, r->timeout_ms, x->lock_timeout_ms);
     x->session.settings = &r->settings;
+    x->session.path_version = 0;
     if (x->settings.len > 0 && !kl_settings_decode(&r->settings, x->settings)) {
         kl__settings_end(r);
         return false;

@@ -97,6 +97,53 @@ void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, st
     kl_arena_deinit(&arena);
 }
 
+void kl_sql_add_path_name(struct kl_slice schema, struct kl_buf *path) {
+    bool is_system = kl_slice_eq_str(schema, "pg_catalog") || kl_slice_eq_str(schema, "pg_temp");
+    if (schema.len > 0 && !is_system && memchr(schema.ptr, ',', schema.len) == NULL) {
+        kl_buf_printf(path, "%s%.*s", path->len > 0 ? "," : "", KL_FMT(schema));
+    }
+}
+
+const char *kl_sql_finish_path(const struct kl_buf *path, struct kl_arena *arena) {
+    if (path->failed) {
+        return NULL;
+    }
+    return path->len > 0 ? kl_arena_dup(arena, kl_buf_view(path)).ptr : "pg_catalog";
+}
+
+enum kl_rc kl_sql_follow_path(
+    const struct kl_cat *cat, struct kl_session *s, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_slice text;
+    KL_TRY(kl_settings_get(s->settings, KL_S("search_path"), arena, &text, err));
+    kl_auto_buf names = {0};
+    struct kl_lexer scan;
+    struct kl_tok t;
+    kl_sql__scan_init(&scan, text);
+    for (kl_sql__scan(&scan, &t); t.kind != KL_TOK_END; kl_sql__scan(&scan, &t)) {
+        if (t.kind == KL_TOK_WORD || t.kind == KL_TOK_IDENT) {
+            const struct kl_slice name = kl_sql__name(&t, arena);
+            names.failed |= name.ptr == NULL;
+            kl_sql_add_path_name(name, &names);
+        }
+    }
+    const char *path = kl_sql_finish_path(&names, arena);
+    if (path == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+
+    const bool uses_connection = s->connection != NULL && !s->in_view;
+    s->ns = kl_slice_str(path);
+    s->path_version = kl_settings_version(s->settings);
+    s->in_view = true;
+    s->view_temporary = 0;
+    if (uses_connection) { /* its settings provide the rest of the path, and its temporary tables stay visible */
+        s->ns = kl_cat_resolve_namespace(cat, kl_sql_current_namespace(cat, s));
+        s->ns = kl_arena_dup(arena, s->ns);
+        s->in_view = false;
+    }
+    return s->ns.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+}
+
 struct kl_session kl_sql_name_session(const struct kl_session *caller, const char *definition_ns) {
     struct kl_session s = *caller;
     if (definition_ns != NULL) {

@@ -3,7 +3,7 @@
  *
  * session->ns is the current namespace, and the connection's settings hold the path. Inside a function with SET
  * search_path, session->ns is the whole path instead: names that are separated by commas, which no namespace has in its
- * name. */
+ * name. If a routine changes the setting, its host derives the session of each later statement from the new value. */
 #ifndef KL_SQL_BIND_SEARCH_PATH_H
 #define KL_SQL_BIND_SEARCH_PATH_H
 
@@ -27,6 +27,14 @@ struct kl_slice kl_sql_current_namespace(const struct kl_cat *cat, const struct 
 /* Fills *ret with the namespaces after the current one, except the skipped ones. The list is empty for HTTP requests
  * outside functions, and inside the query of a view. */
 void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_search_path *ret);
+/* Appends a schema to a function's path, unless it cannot contain an application's objects. Built-in objects, including
+ * those of extensions, are always visible, and temporary tables never are. */
+void kl_sql_add_path_name(struct kl_slice schema, struct kl_buf *path);
+/* Returns a copy of that path in the arena, or NULL if it is full. */
+const char *kl_sql_finish_path(const struct kl_buf *path, struct kl_arena *arena);
+/* Makes a session resolve names with the current value of search_path in its settings. The arena must outlive it. */
+enum kl_rc kl_sql_follow_path(
+    const struct kl_cat *cat, struct kl_session *s, struct kl_arena *arena, struct kl_err *err);
 /* Removes the first name from a function's path and returns it. */
 struct kl_slice kl_sql_take_path_name(struct kl_slice *path);
 /* Returns the session in which a binder resolves names. If kl_binder.definition_ns is not NULL, neither the caller's

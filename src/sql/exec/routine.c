@@ -380,9 +380,31 @@ void kl_sql_enter_function(struct kl_session *session, const char *search_path, 
         session->ns = kl_slice_str(search_path);
         session->in_view = true; /* ignores the connection's search path and temporary tables */
         session->view_temporary = 0;
+        session->path_version = session->settings != NULL ? kl_settings_version(session->settings) : 0;
     }
     session->in_definer |= is_definer;
     session->skips_usage = false; /* as in PostgreSQL, the names in a body are resolved for the caller */
+}
+
+/* Returns true if the instruction was bound in advance with a search path that no longer applies. */
+static bool is_outdated(const struct kl_instruction *in, const struct kl_eval *ev) {
+    return in->follows_path && ev->routines != NULL && kl_session_has_new_path(ev->session);
+}
+
+/* Rejects a statement that follows a change of search_path in an SQL function. PostgreSQL has resolved the names of all
+ * statements before the first one, or since version 18 has not, so the author may expect either path. */
+static enum kl_rc check_sql_path(struct kl_frame *f, const struct kl_session *session, struct kl_err *err) {
+    if (session->settings == NULL || session->in_policy) {
+        return KL_OK;
+    }
+    if (f->at == f->routine->first) {
+        f->settings_version = kl_settings_version(session->settings);
+    } else if (kl_settings_has_new_path(session->settings, f->settings_version)) {
+        kl_fail(err, KL_E_UNSUPPORTED, "only the last statement of an SQL function can change search_path");
+        kl_err_hint(err, "Add the clause SET search_path to the function, or write it in PL/pgSQL.");
+        return KL_E_UNSUPPORTED;
+    }
+    return KL_OK;
 }
 
 /* Computes the result of the current instruction's SQL. `ret->first_row` has space for one value. */
@@ -393,7 +415,10 @@ static enum kl_rc run_sql(struct kl_frame *f, struct kl_eval *ev, struct kl_rout
         *ret = (struct kl_routine_result){0};
         return ev->routines->set_timeout(ev->routines, in->text, err);
     }
-    if (in->exprs == NULL && ev->routines != NULL) {
+    if (f->routine->is_sql && ev->routines != NULL) {
+        KL_TRY(check_sql_path(f, ev->session, err));
+    }
+    if ((in->exprs == NULL && ev->routines != NULL) || is_outdated(in, ev)) {
         return ev->routines->run(ev->routines, f, ev->session, ret, err);
     }
     if (in->exprs == NULL) {
@@ -421,7 +446,7 @@ static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, struc
     struct kl_routine_result result = {&single, in->n_exprs, 1, true, NULL, in->exprs};
     ev->arena = f->arena;
     KL_TRY(kl_eval_charge(ev, INSTRUCTION_STEPS, err));
-    if (in->error != NULL) {
+    if (in->error != NULL && !is_outdated(in, ev)) {
         *err = *in->error;
         return err->rc;
     }
@@ -495,7 +520,8 @@ enum kl_rc kl_routine_check_depth(unsigned depth, struct kl_err *err) {
 
 /* Implements kl_routine_eval in a session that has the routine's SET clauses. */
 static enum kl_rc eval_routine(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {
-    struct kl_routine_host *host = f->routine->needs_host ? caller->routines : NULL;
+    bool needs_host = f->routine->needs_host || (caller->routines != NULL && kl_session_has_new_path(caller->session));
+    struct kl_routine_host *host = needs_host ? caller->routines : NULL;
     struct kl_eval ev = *caller;
     ev.params = f->values;
     ev.n_params = f->routine->n_variables;

@@ -107,6 +107,7 @@ struct kl_instruction {
     enum kl_severity severity; /* for KL_RAISE_NOTICE */
     enum kl_returned_row row;
     bool sets_found, discards_rows, needs_row, rejects_many_rows;
+    bool follows_path; /* a host binds `sql` again if search_path has changed since `exprs` or `error` was set */
     bool is_dynamic;   /* EXECUTE, whose `sql` is empty */
     bool reads_fields; /* `sql` refers to a field of a RECORD variable, whose type is not known in advance */
     bool sets_timeout; /* SET LOCAL statement_timeout, whose value is `text` */
@@ -151,6 +152,7 @@ struct kl_frame {
     const struct kl_fields **fields; /* the current fields of each RECORD variable; may be NULL */
     const struct kl_routine_result *prepared; /* the result of the last KL_DO_PREPARE */
     uint64_t row_count;
+    uint64_t settings_version; /* of the session's settings before the first statement of an SQL function */
     enum kl_returned_row row;
     size_t n_blocks; /* the number of savepoints that the frame has set and not yet released */
 };

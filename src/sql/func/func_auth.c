@@ -152,6 +152,14 @@ static enum kl_rc set_config(
         KL_TRY(request->check_role(request, value, err));
     }
 
+    if (is_stored_code && kl_setting_is_path(name)) {
+        const struct kl_func_host *host = (const struct kl_func_host *)ev->routines;
+        if (host == NULL || host->check_path == NULL) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "set_config() cannot change search_path in this statement");
+        }
+        KL_TRY(host->check_path(ev->routines, ev->session, is_local, &value, err));
+    }
+
     KL_TRY(kl_settings_keep_read_only(settings, name, value, err));
     KL_TRY(kl_settings_set(settings, name, value, is_local ? KL_SETTING_LOCAL : KL_SETTING_SESSION, err));
     KL_TRY(kl_settings_get(settings, name, ev->arena, &value, err));
@@ -173,12 +181,12 @@ bool kl_setting_is_of_application(struct kl_slice name) {
 }
 
 enum kl_rc kl_check_routine_parameter(struct kl_slice name, struct kl_err *err) {
-    if (kl_setting_is_tuning(name) || kl_setting_is_of_application(name)) {
+    if (kl_setting_is_path(name) || kl_setting_is_tuning(name) || kl_setting_is_of_application(name)) {
         return KL_OK;
     }
     kl_fail(err, KL_E_UNSUPPORTED, "set_config() in a function or DO block cannot change parameter \"%.*s\"",
         KL_FMT(kl_utf8_cut(name, 100)));
-    kl_err_hint(err, "Stored code can change only planner settings and an application's parameters, such as app.step.");
+    kl_err_hint(err, "Stored code can change only search_path, planner settings and parameters such as app.step.");
     return KL_E_UNSUPPORTED;
 }
 

@@ -30,6 +30,10 @@ struct kl_func_host {
     /* Sets *ret to whether an account exists and is not dropped, if `caller` may know. NULL if it is unsupported. */
     enum kl_rc (*user_exists)(struct kl_routine_host *host, const struct kl_session *caller, struct kl_slice id,
         bool *ret, struct kl_err *err);
+    /* Checks that `caller` can set search_path to *value, and replaces a reset with the request's namespace if there is
+     * no connection. NULL if the host cannot follow the path. */
+    enum kl_rc (*check_path)(struct kl_routine_host *host, const struct kl_session *caller, bool is_local,
+        struct kl_slice *value, struct kl_err *err);
 };
 
 struct kl_func;

@@ -9,10 +9,10 @@ void kl_clauses_enter(struct kl_clauses *c, struct kl_session *session) {
     c->in_policy |= session->in_policy;
     session->clauses = c->n > 0 ? c : c->outer;
 
-    /* Most functions set only search_path, which stored code cannot change. A policy changes nothing. */
+    /* Most functions set only search_path, which only a body with a host can change. A policy changes nothing. */
     bool may_change = false;
     for (size_t i = 0; i < c->n; i++) {
-        may_change |= !kl_slice_eq_str(kl_clause_name(c->items[i]), "search_path");
+        may_change |= c->runs_statements || !kl_setting_is_path(kl_clause_name(c->items[i]));
     }
     may_change &= session->settings != NULL && !c->in_policy && !c->is_inlined;
     c->mark = may_change ? kl_settings_mark(session->settings) : NO_MARK;
@@ -58,9 +58,36 @@ const char *kl_session_clause(const struct kl_session *session, bool in_policy, 
     return NULL;
 }
 
+bool kl_session_restores_path(const struct kl_session *session) {
+    for (const struct kl_clauses *c = session->clauses; c != NULL; c = c->outer) {
+        for (size_t i = 0; c->mark != NO_MARK && i < c->n; i++) {
+            if (kl_setting_is_path(kl_clause_name(c->items[i]))) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+bool kl_session_has_new_path(const struct kl_session *session) {
+    return session != NULL && !session->in_policy &&
+           kl_settings_has_new_path(session->settings, session->path_version) &&
+           kl_session_clause(session, false, KL_S("search_path")) == NULL;
+}
+
+/* Returns true if search_path is the namespace of an HTTP request, because no function has changed it. */
+static bool has_request_path(const struct kl_session *s) {
+    return s != NULL && s->connection == NULL && !s->in_policy && !s->in_view && s->settings != NULL && s->ns.len > 0 &&
+           !kl_slice_eq_str(s->ns, "default") && !kl_settings_has_new_path(s->settings, 0);
+}
+
 enum kl_rc kl_session_setting(const struct kl_session *session, bool in_policy, struct kl_slice name,
     struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
     const char *item = kl_session_clause(session, in_policy, name);
+    if (item == NULL && !in_policy && kl_setting_is_path(name) && has_request_path(session)) {
+        *ret = kl_slice_str(kl_arena_printf(arena, "\"%.*s\"", KL_FMT(session->ns)));
+        return ret->ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+    }
     return item != NULL ? kl_clause_value(item, arena, ret, err)
                         : kl_settings_get(kl_session_settings(session, in_policy), name, arena, ret, err);
 }

@@ -14,7 +14,8 @@ struct kl_decoded_session {
 };
 
 /* Appends the session with its connection and agent. Omits the fields that are valid only in this process: `time`,
- * `sequences`, `allowance` and `clauses`. The settings are included only with a connection; see kl_exec.settings. */
+ * `sequences`, `allowance`, `path_version` and `clauses`. The settings are included only with a connection; see
+ * kl_exec.settings. */
 void kl_session_encode(const struct kl_session *s, struct kl_buf *out);
 /* Reads a session into *ret, whose strings borrow from the reader's input. The reader fails if the data is invalid. The
  * caller must call kl_decoded_session_deinit in either case. */

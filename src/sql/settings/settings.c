@@ -21,7 +21,8 @@ struct kl_setting__change {
     const char *value;
     enum kl_setting_scope scope;
     bool is_reported;
-    size_t n_marks; /* the number of unreleased marks directly after this change */
+    size_t n_marks;   /* the number of unreleased marks directly after this change */
+    uint64_t version; /* the store's version after this change */
 };
 
 void kl_settings_init(struct kl_settings *s, int64_t statement_timeout_ms, int64_t lock_timeout_ms) {
@@ -219,10 +220,9 @@ static void append(struct kl_settings *s, struct kl_slice name, struct kl_slice 
     KL_GROW(s->changes, s->cap, s->n + 1);
     const struct kl_setting_def *d = kl_setting_find(name);
     bool is_reported = d != NULL && d->flags & KL_SETTING_REPORTED;
-    s->changes[s->n++] = (struct kl_setting__change){both, both + name.len + 1, scope, is_reported, 0};
+    s->changes[s->n++] = (struct kl_setting__change){both, both + name.len + 1, scope, is_reported, 0, ++s->version};
     s->reported_version += is_reported;
     s->bytes += name.len + value.len;
-    s->version++;
 }
 
 static bool is_read_only(const struct kl_settings *s) {
@@ -411,6 +411,19 @@ bool kl_settings__has_changed(struct kl_settings *s, size_t mark, struct kl_slic
     }
     pthread_mutex_unlock(&s->lock);
     return has_changed;
+}
+
+bool kl_settings_has_new_path(struct kl_settings *s, uint64_t version) {
+    if (s == NULL || s->version == version) {
+        return false;
+    }
+    bool is_new = false;
+    pthread_mutex_lock(&s->lock);
+    for (size_t i = s->n; !is_new && i-- > 0 && s->changes[i].version > version;) {
+        is_new = kl_setting_is_path(kl_slice_str(s->changes[i].name));
+    }
+    pthread_mutex_unlock(&s->lock);
+    return is_new;
 }
 
 void kl_settings__roll_back_local(struct kl_settings *s, size_t mark, struct kl_slice name) {

@@ -47,6 +47,8 @@ bool kl_setting_is_tuning(struct kl_slice name);
 /* Returns true for a setting that stored code can change, because it does not affect the running statement. As in
  * PostgreSQL, that is true of statement_timeout. */
 bool kl_setting_is_allowed_in_routine(struct kl_slice name);
+/* Returns true for search_path. */
+static inline bool kl_setting_is_path(struct kl_slice name) { return kl_slice_ieq_str(name, "search_path"); }
 /* Checks a value for SET over HTTP, which accepts any timeout or isolation level, and otherwise only the default.
  * Appends the canonical spelling to `out`. */
 enum kl_rc kl_setting_check_http(
@@ -107,6 +109,8 @@ enum kl_rc kl_setting_validate(
 int64_t kl_setting_ms(struct kl_slice value);
 /* Returns a counter that increases with every change to the settings. */
 uint64_t kl_settings_version(const struct kl_settings *s);
+/* Returns true if a change of search_path since that version is still in effect. Accepts NULL. */
+bool kl_settings_has_new_path(struct kl_settings *s, uint64_t version);
 /* Returns a positive counter that increases with every change to a setting that has KL_SETTING_REPORTED. */
 uint64_t kl_settings_reported_version(const struct kl_settings *s);
 
@@ -135,8 +139,9 @@ void kl_settings_limit_marks(struct kl_settings *s, size_t mark);
 struct kl_clauses {
     const char *const *items; /* "name=value"; a later one overrides an earlier one */
     size_t n;
-    bool in_policy;  /* a policy makes the call; it ignores the clauses of all other calls */
-    bool is_inlined; /* the binder is inlining the function, and puts the values into the plan */
+    bool in_policy;       /* a policy makes the call; it ignores the clauses of all other calls */
+    bool is_inlined;      /* the binder is inlining the function, and puts the values into the plan */
+    bool runs_statements; /* the body needs a host, as it does to change search_path */
     /* set by kl_clauses_enter */
     const struct kl_clauses *outer;
     size_t mark;
@@ -156,6 +161,11 @@ enum kl_rc kl_clause_value(const char *item, struct kl_arena *arena, struct kl_s
 struct kl_settings *kl_session_settings(const struct kl_session *session, bool in_policy);
 /* Returns the item of the SET clause that determines a parameter for an expression, or NULL. Accepts NULL. */
 const char *kl_session_clause(const struct kl_session *session, bool in_policy, struct kl_slice name);
+/* Returns true if a running function has a SET clause for search_path, which ends a local change when it returns. */
+bool kl_session_restores_path(const struct kl_session *session);
+/* Returns true if search_path has changed since the session's namespace was chosen, so that a routine must bind its
+ * next statement with kl_sql_follow_path. This is never the case in a policy. Accepts NULL. */
+bool kl_session_has_new_path(const struct kl_session *session);
 /* Works like kl_settings_get for an expression, and applies the SET clauses. */
 enum kl_rc kl_session_setting(const struct kl_session *session, bool in_policy, struct kl_slice name,
     struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);

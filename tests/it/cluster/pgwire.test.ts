@@ -350,3 +350,17 @@ test('a leader change aborts open transactions completely but keeps the connecti
   await onOldLeader.rows(`ROLLBACK; ${insert(18)}`);
   assert.equal(await ids(commits), '1,3,15,18');
 });
+
+test("a function's change of search_path reaches the follower's session, but no SECURITY DEFINER function", async () => {
+  await findRoles();
+  const wire = await connect(followers[0]);
+  await wire.rows(`CREATE SCHEMA near; CREATE SCHEMA far;
+    CREATE TABLE near.place (v TEXT); INSERT INTO near.place VALUES ('near');
+    CREATE TABLE far.place (v TEXT); INSERT INTO far.place VALUES ('far');
+    CREATE FUNCTION near.own() RETURNS TEXT LANGUAGE sql SECURITY DEFINER AS 'SELECT v FROM place';
+    CREATE FUNCTION near.leave() RETURNS TEXT LANGUAGE plpgsql AS $$
+      BEGIN SET search_path = far; UPDATE place SET v = v || '!' WHERE true; RETURN near.own(); END $$`);
+  assert.deepEqual(await wire.rows('SELECT near.leave()'), [['near']]);
+  assert.deepEqual(await wire.rows('SELECT v, near.own() FROM place'), [['far!', 'near']]);
+  wire.close();
+});

@@ -5,6 +5,8 @@
 #include "sql/settings/settings.h"
 #include "types/array.h"
 
+#include <ctype.h>
+
 /* ---- restrictions for both static and dynamic statements ---- */
 
 static void note_writing_cte(void *ctx, ProtobufCMessage *m) {
@@ -68,13 +70,49 @@ static enum kl_rc prepare_notify(struct kl_compiler *c, struct kl_instruction *i
     return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
 }
 
-/* Replaces SET LOCAL with a call of set_config(). Rejects a setting that would affect the running statement. */
+/* Replaces SET or RESET of search_path with a call of set_config(). */
+static enum kl_rc prepare_path(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__VariableSetStmt *s) {
+    kl_auto_buf path = {0};
+    for (size_t i = 0; i < s->n_args; i++) {
+        const char *schema = kl_pg__text_const(s->args[i]);
+        if (schema == NULL) {
+            return kl_fail(c->err, KL_E_INVALID_SQL, "search_path must be a list of names");
+        }
+        bool is_plain = islower((unsigned char)schema[0]) &&
+                        schema[strspn(schema, "abcdefghijklmnopqrstuvwxyz0123456789_")] == '\0';
+        kl_buf_puts(&path, i > 0 ? ", " : "");
+        if (is_plain) {
+            kl_buf_puts(&path, schema);
+        } else {
+            kl_name_to_sql(kl_slice_str(schema), &path);
+        }
+    }
+
+    kl_auto_buf sql = {0};
+    kl_buf_puts(&sql, "SELECT " KL_ROUTINE_SET_CONFIG "('search_path',");
+    if (s->n_args > 0) {
+        kl_text_to_sql(kl_buf_view(&path), &sql);
+    } else {
+        kl_buf_puts(&sql, "NULL");
+    }
+    kl_buf_puts(&sql, s->is_local ? ",true)" : ",false)");
+    in->sql = path.failed || sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;
+    in->discards_rows = true;
+    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+}
+
+static bool is_local_constant(const PgQuery__VariableSetStmt *s) {
+    return s->is_local && s->n_args == 1 && s->args[0]->node_case == PG_QUERY__NODE__NODE_A_CONST;
+}
+
+/* Replaces SET with a call of set_config(). Rejects a setting that would affect the running statement. */
 static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__VariableSetStmt *s) {
-    bool is_own = kl_setting_is_of_application(kl_pg__slice(s->name));
-    if (!s->is_local || s->n_args != 1 || s->args[0]->node_case != PG_QUERY__NODE__NODE_A_CONST ||
-        !(is_own || kl_setting_is_allowed_in_routine(kl_pg__slice(s->name)))) {
-        return kl_sql__unavailable(c->err,
-            "SET in PL/pgSQL, except SET LOCAL of statement_timeout, a planner setting or an application's parameter,");
+    const struct kl_slice name = kl_pg__slice(s->name);
+    bool is_own = kl_setting_is_of_application(name);
+    bool is_path = kl_setting_is_path(name) && s->kind != PG_QUERY__VARIABLE_SET_KIND__VAR_SET_CURRENT;
+    if (!is_path && !(is_local_constant(s) && (is_own || kl_setting_is_allowed_in_routine(name)))) {
+        return kl_sql__unavailable(c->err, "SET in PL/pgSQL, except of search_path, and SET LOCAL of "
+                                           "statement_timeout, a planner setting or an application's parameter,");
     }
     if (c->routine->is_stable) {
         return kl_fail_state(
@@ -82,6 +120,10 @@ static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, 
     }
     if (kl_instruction_keeps_rows(in) || in->n_targets > 0) {
         return kl_fail(c->err, KL_E_INVALID_SQL, "SET does not return rows");
+    }
+
+    if (is_path) {
+        return prepare_path(c, in, s);
     }
 
     const PgQuery__AConst *value = s->args[0]->a_const;

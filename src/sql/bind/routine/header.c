@@ -68,23 +68,15 @@ static enum kl_rc add_parameter(
     return added->type != NULL ? copy_text(p->name, arena, &added->name, err) : kl_sql__no_memory(err);
 }
 
-/* Sets h->search_path to the schemas that can contain an application's objects, in the form of search_path.h. Built-in
- * objects, including those of extensions, are always visible, and temporary tables never are. */
+/* Sets h->search_path, in the form of search_path.h. */
 static enum kl_rc read_search_path(
     const PgQuery__VariableSetStmt *set, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
-    const char *path = "";
-    for (size_t i = 0; path != NULL && i < set->n_args; i++) {
-        const char *schema = kl_pg__text_const(set->args[i]);
-        if (schema != NULL && schema[0] != '\0' && strchr(schema, ',') == NULL && strcmp(schema, "pg_catalog") != 0 &&
-            strcmp(schema, "pg_temp") != 0) {
-            path = kl_arena_printf(arena, "%s%s%s", path, path[0] != '\0' ? "," : "", schema);
-        }
+    kl_auto_buf path = {0};
+    for (size_t i = 0; i < set->n_args; i++) {
+        kl_sql_add_path_name(kl_pg__slice(kl_pg__text_const(set->args[i])), &path);
     }
-    if (path == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    h->search_path = path[0] != '\0' ? path : "pg_catalog";
-    return KL_OK;
+    h->search_path = kl_sql_finish_path(&path, arena);
+    return h->search_path != NULL ? KL_OK : kl_sql__no_memory(err);
 }
 
 /* Reads one option of CREATE FUNCTION. COST, ROWS, PARALLEL and LEAKPROOF only advise PostgreSQL's planner. */

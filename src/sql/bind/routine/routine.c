@@ -37,6 +37,25 @@ static const char *namespace_of(const struct kl_cat *cat, const struct kl_functi
     return NULL;
 }
 
+/* Gives a SECURITY DEFINER function the clause SET search_path with its own namespace, because the caller's search path
+ * could redirect it to tables that the caller may not access. */
+static enum kl_rc add_definer_path(struct kl_compiler *c, struct kl_function_header *header) {
+    KL_ASSERT(c->ns != NULL);
+    struct kl_clauses *clauses = &c->routine->clauses;
+    const char **items = KL_ARENA_ARRAY(c->arena, const char *, clauses->n + 1);
+    const char *item = kl_arena_printf(c->arena, "search_path=%s", strcmp(c->ns, "default") == 0 ? "public" : c->ns);
+    header->search_path = kl_arena_dup(c->arena, kl_slice_str(c->ns)).ptr;
+    if (items == NULL || item == NULL || header->search_path == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    for (size_t i = 0; i < clauses->n; i++) {
+        items[i] = clauses->items[i];
+    }
+    items[clauses->n++] = item;
+    clauses->items = items;
+    return KL_OK;
+}
+
 enum kl_rc kl_compiler__function(
     struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header) {
     c->name = f->name;
@@ -44,19 +63,14 @@ enum kl_rc kl_compiler__function(
     c->ns = ns != NULL ? ns : c->ns; /* the caller names the namespace of a function that is being created */
     c->header = header;
     KL_TRY(kl_sql_function_header(f->definition, c->arena, header, c->err));
+    c->routine->clauses = (struct kl_clauses){header->settings, header->n_settings, .in_policy = c->in_policy};
     if (header->is_security_definer && header->search_path == NULL) {
-        /* The caller's search path could redirect the function to tables that the caller may not access. */
-        KL_ASSERT(c->ns != NULL);
-        header->search_path = kl_arena_dup(c->arena, kl_slice_str(c->ns)).ptr;
-        if (header->search_path == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
+        KL_TRY(add_definer_path(c, header));
     }
     if (kl_cat_is_cron_namespace(c->ctx->cat, c->ns)) {
         header->search_path = kl_cron_namespace; /* lets the function write the extension's tables */
     }
     c->routine->search_path = header->search_path;
-    c->routine->clauses = (struct kl_clauses){header->settings, header->n_settings, .in_policy = c->in_policy};
     KL_TRY(kl_call__inherit_clauses(c->ctx->session, c->arena, &c->routine->clauses, c->err));
     c->routine->is_definer = header->is_security_definer;
     c->routine->is_stable = header->volatility != 'v';
@@ -86,6 +100,7 @@ enum kl_rc kl_compiler__function(
     kl_uses__pause();
     enum kl_rc rc = kl_compiler__body(c);
     kl_uses__resume();
+    c->routine->clauses.runs_statements = c->routine->needs_host || c->runs_statements;
     c->ctx = outer;
     return rc;
 }

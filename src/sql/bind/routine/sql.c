@@ -712,6 +712,7 @@ enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, co
             c->routine->needs_host = true;
             return KL_OK;
         }
+        in->follows_path = c->header != NULL && !c->in_definition && !c->in_policy;
     }
     return kl_compiler__defer(c, in, rc);
 }
