@@ -1,7 +1,6 @@
 # Runs a cluster of three servers on ports 8080 to 8082 of this machine:
 #   docker compose -f deploy/docker/compose.cluster.yml up -d
 # The servers differ only in their node id. The first one to start generates the shared secret in the volume `secret`.
-name: kalamdb-cluster
 x-server: &server
   image: kalamdb:latest
   restart: unless-stopped
@@ -16,17 +15,24 @@ x-environment: &environment
 services:
   kalamdb1:
     <<: *server
+    container_name: kalamdb1
     ports: ["127.0.0.1:8080:8080"]
     environment: { <<: *environment, KALAMDB_NODE_ID: 1 }
     volumes: [data1:/data, secret:/secret]
   kalamdb2:
     <<: *server
+    container_name: kalamdb2
     ports: ["127.0.0.1:8081:8080"]
     environment: { <<: *environment, KALAMDB_NODE_ID: 2 }
     volumes: [data2:/data, secret:/secret]
   kalamdb3:
     <<: *server
+    container_name: kalamdb3
     ports: ["127.0.0.1:8082:8080"]
     environment: { <<: *environment, KALAMDB_NODE_ID: 3 }
     volumes: [data3:/data, secret:/secret]
-volumes: { data1: {}, data2: {}, data3: {}, secret: {} }
+volumes: # Without names, the volumes would depend on the directory in which Compose runs.
+  data1: { name: kalamdb-cluster_data1 }
+  data2: { name: kalamdb-cluster_data2 }
+  data3: { name: kalamdb-cluster_data3 }
+  secret: { name: kalamdb-cluster_secret }

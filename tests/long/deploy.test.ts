@@ -97,7 +97,6 @@ async function deploy(t: TestContext, template: string) {
   assert.match(await run('sh deploy/release.sh', 1), /Replace app.example.com with your domain/);
   await follow('Configure the project');
   await run(`sed -i '/^${DOMAIN} {/a tls internal' deploy/Caddyfile`);
-  await run('docker-compose -f deploy/compose.yml config --quiet');
   const machine = await installServer();
   await follow('Deploy the first release');
   assert.equal(await onServer('systemd-analyze verify assistant.service'), '');

@@ -186,6 +186,7 @@ export function longJobs(all: Job[]): LongJob[] {
       script(`sanitize/${name}`, `SANITIZERS=${name} make test-sanitize`, 1800, nested),
     ),
     ...releaseJobs(RELEASE_SECONDS),
+    script('compose', 'scripts/test-compose.sh', 600, { needsRoot: true }),
     script('chart', 'scripts/test-chart.sh', 300, { alone: true, needsRoot: true }),
     ...repeat('cluster', all, /it\/cluster\/|sdk\/cluster_/, fullSize),
   ];

@@ -8,5 +8,5 @@ install)  # on the server, once for each release
     python3 -m venv .venv
     .venv/bin/pip install -q vendor/kalamdb-*.whl -r backend/requirements.txt
     ;;
-start) cd backend && exec ../.venv/bin/python -m uvicorn main:app --port 8000 ;; # as in development
+start) cd backend && exec ../.venv/bin/python -m uvicorn main:app --host "${BACKEND_HOST:-127.0.0.1}" --port 8000 ;;
 esac

@@ -11,7 +11,7 @@ import { scriptedModel } from './scripted';
 import { index, searchMemories } from './search';
 import { tools } from './tools';
 
-const { BACKEND_PORT = 8000 } = process.env;
+const { BACKEND_HOST = '127.0.0.1', BACKEND_PORT = 8000 } = process.env;
 
 /** Rethrows the error, unless the account was deleted after it wrote the message. */
 function ignoreDeletedAccount(error: unknown): undefined {
@@ -45,7 +45,7 @@ const http = createServer(async (request, response) => {
   });
   response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(body));
 });
-http.listen(Number(BACKEND_PORT), '127.0.0.1');
+http.listen(Number(BACKEND_PORT), BACKEND_HOST);
 
 // After SIGTERM, steps in progress get 30 seconds to finish. If a worker cannot start, the process fails.
 const shutdown = new AbortController();

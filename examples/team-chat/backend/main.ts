@@ -13,7 +13,8 @@ const INSTRUCTIONS = 'You are the assistant in a team chat. Reply to the last me
 const MAX_WAITING = 3; // questions of one user
 const BUSY = 'The assistant is busy with your earlier questions. Ask again after its replies.';
 
-const { KALAMDB_URL: url, KALAMDB_USER, KALAMDB_PASSWORD, BACKEND_PORT = 8000 } = process.env;
+const { KALAMDB_URL: url, KALAMDB_USER, KALAMDB_PASSWORD } = process.env;
+const { BACKEND_HOST = '127.0.0.1', BACKEND_PORT = 8000 } = process.env;
 if (!url || !KALAMDB_USER || !KALAMDB_PASSWORD) {
   throw new Error('set KALAMDB_URL, KALAMDB_USER and KALAMDB_PASSWORD');
 }
@@ -105,7 +106,7 @@ async function reply(job: RunContext, { data: question, message }: Change<TeamMe
 }
 
 // deploy/activate.sh waits for this port. Requests to /api/ arrive here too, if you need routes of your own.
-createServer((_, response) => response.writeHead(404).end()).listen(Number(BACKEND_PORT), '127.0.0.1');
+createServer((_, response) => response.writeHead(404).end()).listen(Number(BACKEND_PORT), BACKEND_HOST);
 
 const shutdown = new AbortController();
 process.once('SIGTERM', () => shutdown.abort());

@@ -101,3 +101,23 @@ test('deploy/docker/compose.cluster.yml starts a working cluster', { timeout: 60
   );
   await Promise.all(nodes.map((node) => node.stop()));
 });
+
+const TEMPLATE = '../../examples/assistant-python/deploy/compose.yml';
+
+test('the Compose files have only the top-level keys that Compose 1.29 accepts', () => {
+  for (const name of ['compose.yml', 'compose.cluster.yml', TEMPLATE]) {
+    for (const key of Object.keys(read<object>(name)[0]!)) {
+      assert.match(key, /^(services|networks|volumes|x-.*)$/, name);
+    }
+  }
+});
+
+test("a template's containers have their own network namespaces, and trust only the proxy", () => {
+  type Member = Partial<Service> & { network_mode?: string; networks: { private?: { ipv4_address: string } } };
+  const { caddy, kalamdb, backend } = read<{ services: Record<string, Member> }>(TEMPLATE)[0]!.services;
+  for (const service of [caddy!, kalamdb!, backend!]) {
+    assert.equal(service.network_mode, undefined);
+    assert.equal('ports' in service, service === caddy);
+  }
+  assert.equal(kalamdb!.environment!.KALAMDB_SECURITY_TRUSTED_PROXY_RANGES, caddy!.networks.private!.ipv4_address);
+});
