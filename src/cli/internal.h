@@ -283,6 +283,8 @@ struct kl_cli {
 enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err);
 /* Wipes and frees the session's copy of the local root token. */
 void kl_cli__clear_secret(struct kl_cli *cli);
+/* Sets a hint with the command that runs kalam in the server's container. Returns false if the server reports none. */
+bool kl_cli__hint_at_container(struct kl_cli *cli, struct kl_err *err);
 /* Fetches cli->user, email, role and version from the server. A field that the server does not provide is left
  * unchanged. */
 void kl_cli__fetch_session_info(struct kl_cli *cli);

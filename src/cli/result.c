@@ -178,7 +178,8 @@ void kl_cli__show_server_error(
         .name = source->name};
     if (reply->http_status == 401 && failure.hint == NULL) {
         if (cli->local_token) {
-            failure.hint = "The local token file does not belong to this server. Log in with --user NAME.";
+            failure.hint = "The local token file does not belong to this server. Log in with --user NAME. "
+                           "If the server is in a container, you can also run kalam there with docker exec.";
         } else if (cli->options.user != NULL) {
             failure.hint = "The login is no longer valid. Restart kalam to log in again.";
         } else {

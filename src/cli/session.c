@@ -15,6 +15,8 @@
 #include <termios.h>
 #include <unistd.h>
 
+#define COMMAND_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789 -._"
+
 #define RATE_LIMIT_TIMEOUT_MS 30000
 
 static bool home_directory(char *ret, size_t size) {
@@ -99,6 +101,24 @@ static enum kl_rc connect_with_hint(struct kl_cli *cli, struct kl_err *err) {
     return rc;
 }
 
+bool kl_cli__hint_at_container(struct kl_cli *cli, struct kl_err *err) {
+    struct kl_client_response response;
+    struct kl_err ignored = {0};
+    if (kl_client_request(cli->client, "GET", "/v1/api/auth/status", KL_SLICE_NONE, &response, &ignored) != KL_OK) {
+        return false;
+    }
+    json_auto_t *status = json_loadb(response.body.ptr ? response.body.ptr : "", response.body.len, 0, NULL);
+    const char *command = json_string_value(json_object_get(status, "container_command"));
+
+    /* Any local program can listen on the port, so its text must not add shell syntax or escape sequences. */
+    if (command == NULL || command[strspn(command, COMMAND_CHARACTERS)] != '\0') {
+        return false;
+    }
+    kl_err_hint(err, "The server runs in a container. Run `%.120s%s`, or log in with --user NAME.", command,
+        cli->options.ui ? " ui" : "");
+    return true;
+}
+
 /* Authenticates as root with the token file of a local server. Fails if any of the server URLs is remote, or if no
  * token file can be read. */
 static enum kl_rc use_local_token(struct kl_cli *cli, struct kl_err *err) {
@@ -125,9 +145,11 @@ static enum kl_rc use_local_token(struct kl_cli *cli, struct kl_err *err) {
     kl_cli__token_paths(port, paths);
     kl_fail(err, KL_E_INVALID_CREDENTIALS, "no local root token for port %d: neither %.150s nor %.150s can be read",
         port, paths[0][0] ? paths[0] : "$XDG_RUNTIME_DIR (not set)", paths[1]);
-    kl_err_hint(err,
-        "Run kalam as the operating-system user that runs the server (for a system service, use sudo kalam), "
-        "or log in with --user NAME.");
+    if (!kl_cli__hint_at_container(cli, err)) {
+        kl_err_hint(err,
+            "Run kalam as the operating-system user that runs the server (for a system service, use sudo kalam), "
+            "or log in with --user NAME.");
+    }
     return KL_E_INVALID_CREDENTIALS;
 }
 

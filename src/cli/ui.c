@@ -5,6 +5,7 @@
 #include "cli/internal.h"
 
 #include <openssl/crypto.h>
+#include <stdlib.h>
 
 /* ---- one-time login code ---- */
 
@@ -26,14 +27,23 @@ static enum kl_rc get_login_url(struct kl_cli *cli, char *ret, size_t size, stru
     }
     KL_TRY(kl_client_post(cli->client, "/v1/api/auth/code", KL_S("{}"), &response, err));
     if (response.status != 200) {
-        return response_error(&response, err);
+        enum kl_rc rc = response_error(&response, err);
+        kl_cli__hint_at_container(cli, err); /* an earlier server on this port may have left its token file */
+        return rc;
     }
     json_t *body = json_loadb(response.body.ptr, response.body.len, 0, NULL);
     const char *code = json_string_value(json_object_get(body, "code"));
     bool plain = code && strlen(code) == strspn(code, "0123456789abcdef");
     if (plain) {
         const struct kl_url *url = kl_client_url(cli->client);
-        snprintf(ret, size, "%s://%s/ui/#code=%s", url->tls ? "https" : "http", url->authority, code);
+        const char *scheme = url->tls ? "https" : "http", *published = getenv("KALAMDB_PUBLISHED_PORT");
+        int64_t port;
+        if (published != NULL && kl_parse_i64(kl_slice_str(published), &port) && port > 0) {
+            /* The browser runs on the container's host. */
+            snprintf(ret, size, "%s://localhost:%lld/ui/#code=%s", scheme, (long long)port, code);
+        } else {
+            snprintf(ret, size, "%s://%s/ui/#code=%s", scheme, url->authority, code);
+        }
     }
     json_decref(body);
     return plain ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the server's response contains no valid login code");

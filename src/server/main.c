@@ -143,8 +143,14 @@ static void print_ready(const struct kl_server *s) {
     const char *host = s->config->server_host;
     const char *scheme = s->config->server_tls_cert[0] != '\0' ? "https" : "http";
     printf(strchr(host, ':') ? "listening on %s://[%s]:%d\n" : "listening on %s://%s:%d\n", scheme, host, s->port);
-    if (s->has_root_token && kl_net_has_ui(s->net)) {
-        printf(s->port == 8080 ? "kalam ui opens the console\n" : "kalam ui -p %d opens the console\n", s->port);
+    kl_autofree char *port = s->port == 8080 ? kl_xstrdup("") : kl_xprintf(" -p %d", s->port);
+    if (s->has_root_token && s->container_command != NULL) {
+        printf("%s%s opens a SQL prompt\n", s->container_command, port);
+        if (kl_net_has_ui(s->net)) {
+            printf("%s ui%s prints a link to the console\n", s->container_command, port);
+        }
+    } else if (s->has_root_token && kl_net_has_ui(s->net)) {
+        printf("kalam ui%s opens the console\n", port);
     }
     fflush(stdout);
 }

@@ -31,6 +31,7 @@
 #include "sql/settings/database.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/resource.h>
@@ -477,9 +478,21 @@ static struct kl_net_cors cors_of(struct kl_server *s) {
     };
 }
 
+/* Returns the command that runs kalam in this container, which the caller frees. By default, the host name is the
+ * container's id or the pod's name. */
+static char *container_command(void) {
+    char host[HOST_NAME_MAX + 1];
+    KL_MUST(gethostname(host, sizeof host) == 0);
+    if (getenv("KUBERNETES_SERVICE_HOST") != NULL) {
+        return kl_xprintf("kubectl exec -it %s -- kalam", host);
+    }
+    return kl_xprintf("%s exec -it %s kalam", kl_path_exists("/run/.containerenv") ? "podman" : "docker", host);
+}
+
 /* Starts the network layer, without listening. */
 static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
+    s->container_command = c->server_published_port != 0 ? container_command() : NULL;
     struct kl_net_options o = {
         .engine = s->engine,
         .live = s->live,
@@ -522,6 +535,7 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
         .allow_local_setup = c->auth_allow_local_setup,
         .allow_remote_setup = c->auth_allow_remote_setup,
         .connection_protection = c->rate_limit_enable_connection_protection,
+        .container_command = s->container_command,
         .ui = c->server_ui,
         .ui_path = c->server_ui_path[0] ? c->server_ui_path : NULL,
         .metrics_public = c->metrics_public,
@@ -951,6 +965,7 @@ void kl_server_free(struct kl_server *s) {
     free(s->cors_methods);
     free(s->cors_headers);
     free(s->cors_expose);
+    free(s->container_command);
     pthread_mutex_destroy(&s->cpu_lock);
     pthread_mutex_destroy(&s->reload_lock);
     kl_config_deinit(&s->reloaded);

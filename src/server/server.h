@@ -35,6 +35,7 @@ struct kl_server {
     struct kl_net *net;
     struct kl_databases *databases; /* NULL unless the server is a standalone KL_SERVER_PROGRAM */
     char *cors_methods, *cors_headers, *cors_expose;
+    char *container_command; /* see struct kl_net_options */
     const char *_Atomic host;
     _Atomic int port;    /* 0 until the server listens */
     bool has_root_token; /* true if the local root token file exists and must be removed on exit */

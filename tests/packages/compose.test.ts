@@ -6,6 +6,7 @@ import { join, resolve } from 'node:path';
 import { before, test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
+import { openBrowser } from '../../sdk/test/lib/browser.js';
 import { createProject } from '../it/lib/project.js';
 import { eventually } from '../it/lib/random.js';
 
@@ -25,7 +26,7 @@ async function checkHealth() {
     for (const id of lines(await podman('ps', '--quiet', '--filter', 'health=starting').catch(() => ''))) {
       await podman('healthcheck', 'run', id).catch(() => undefined);
     }
-    await sleep(3000);
+    await sleep(3000); // the interval of the checks
   }
 }
 
@@ -54,12 +55,33 @@ function createHost(t: TestContext, compose: string) {
 const query = (container: string, sql: string) =>
   eventually(async () => (await podman('exec', container, 'kalam', '--csv', '-c', sql)).split('\n').at(-1), WAIT_MS);
 
+/** Checks that the log, `kalam` on the host and the console name one command, whose link logs a browser in. */
+async function followHints(t: TestContext, run: ReturnType<typeof createHost>['run'], name: string, port: number) {
+  const command = `podman exec -it ${name} kalam ui`;
+  assert.match(await run(`kalam ui -p ${port}`, 1), new RegExp(command));
+  const browser = await openBrowser();
+  t.after(() => browser.close());
+  const page = await browser.newPage();
+  await page.goto(`http://localhost:${port}/ui/`);
+  await page.getByText(command).waitFor();
+
+  const [link, code] = new RegExp(`http://localhost:${port}/ui/#code=(\\w+)`).exec(await run(command))!;
+  await page.goto(link);
+  await page.getByRole('button', { name: 'More' }).waitFor();
+  await page.goto(`http://localhost:${port}/ui/#/settings`);
+  await page.reload();
+  await page.getByText('server.published_port', { exact: true }).waitFor();
+
+  const log = await run(`podman logs ${name}`);
+  assert.ok(log.includes(command) && !log.includes(code), log);
+}
+
 async function runServer(t: TestContext, compose: string) {
   const { run } = createHost(t, compose);
   const piped = (command: string) => `cat ${root}/deploy/docker/compose.yml | docker compose -f - ${command}`;
   await run(`mkdir one && cd one && ${piped('up -d')}`);
   await query('kalamdb', 'CREATE TABLE notes AS SELECT 7 AS id');
-  assert.equal((await fetch('http://127.0.0.1:8080/health')).status, 200);
+  await followHints(t, run, 'kalamdb', 8080);
 
   // The data does not depend on the directory.
   await run(`cd one && ${piped('down')}`);
@@ -75,6 +97,7 @@ async function runCluster(t: TestContext, compose: string) {
   await eventually(async () => assert.equal(await query('kalamdb1', active), '3'), WAIT_MS);
   await query('kalamdb2', 'CREATE TABLE notes AS SELECT 7 AS id');
   assert.equal(await query('kalamdb3', 'SELECT id FROM notes'), '7');
+  await followHints(t, run, 'kalamdb2', 8081);
   assert.deepEqual(
     lines(await podman('volume', 'ls', '--quiet')),
     ['data1', 'data2', 'data3', 'secret'].map((name) => `kalamdb-cluster_${name}`),
@@ -116,15 +139,12 @@ async function runTemplate(t: TestContext, compose: string, template: string) {
     assert.deepEqual(statuses, ['200', '404', '200', template === 'team-chat' ? '404' : '401']);
   }
   await eventually(assertServes, WAIT_MS);
-  const logins = (user: string) => `FROM system.audit_log WHERE action = 'LOGIN' AND actor_user_id = '${user}'`;
-  await eventually(
-    async () => assert.equal(await query(database, `SELECT ip_address ${logins('backend')}`), await address(backend)),
-    WAIT_MS,
-  );
+  const loginAddresses = (user: string) =>
+    query(database, `SELECT string_agg(client_addr, ' ') FROM system.sessions WHERE user_id = '${user}'`);
+  await eventually(async () => assert.ok((await loginAddresses('backend'))!.includes(await address(backend))), WAIT_MS);
 
   // The database learns a visitor's address from the proxy, and believes neither the visitor nor another container.
   await query(database, "CREATE USER ada PASSWORD 'Long-Enough-7!'; CREATE USER eve PASSWORD 'Long-Enough-7!'");
-  const loginAddresses = (user: string) => query(database, `SELECT string_agg(ip_address, ' ') ${logins(user)}`);
   assert.equal(await visit('/v1/api/auth/login', login('ada')), '200');
   assert.equal(
     await run(`podman exec ${backend} ${curl} ${login('eve')} http://kalamdb:8080/v1/api/auth/login`),

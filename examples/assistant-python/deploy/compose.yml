@@ -26,6 +26,7 @@ services:
     env_file: kalamdb.env
     environment:
       KALAMDB_SERVER_HOST: 0.0.0.0
+      KALAMDB_SERVER_UI: "false" # No browser can reach the console.
       KALAMDB_SECURITY_TRUSTED_PROXY_RANGES: *proxy-address
     volumes:
       - ./server.toml:/project/deploy/server.toml:ro

@@ -617,6 +617,8 @@ export interface SetupStatus {
   setup_forbidden?: boolean;
   /** A human-readable description of the state. */
   message: string;
+  /** The command that runs `kalam` in the server's container. It is not sent through a proxy. */
+  container_command?: string;
   /** Identity providers at which the console and `kalam` can log in. */
   providers?: Provider[];
 }

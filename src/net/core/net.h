@@ -69,6 +69,8 @@ struct kl_net_options {
     bool ui;                   /* serve the Admin UI */
     const char *ui_path;       /* directory with the UI files, or NULL to use those embedded in the binary */
     bool metrics_public;       /* serve /metrics to all clients, not only to local ones and to roles above user */
+    /* The command with which the host of the server's container runs kalam in it, or NULL outside a container. */
+    const char *container_command;
     /* Cluster settings: the cluster's name, its current and previous shared secret, and how long a request waits for a
      * leader. */
     const char *cluster_id;

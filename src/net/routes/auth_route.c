@@ -204,18 +204,29 @@ bool kl_net__read_login(struct kl_net__request *r, size_t limit, const struct kl
 
 /* ---- endpoints ---- */
 
-/* Logs in as root with a one-time code. Accepts only requests from the local machine. */
+const char *kl_net__container_command(const struct kl_net__request *r) {
+    const struct kl_net__headers *h = &r->headers;
+    bool is_proxied = h->forwarded_for.len > 0 || h->real_ip.len > 0 || h->forwarded.len > 0 || r->forwarded;
+    return is_proxied ? NULL : r->loop->net->options.container_command;
+}
+
+/* Logs in as root with a one-time code. Accepts only requests from the local machine. A container cannot recognize its
+ * host, whose requests arrive from an address that the engine chooses, so it accepts any client. */
 static void log_in_by_code(struct kl_net__request *r, const struct kl_msg_login_request *m) {
     if (m->user.ptr || m->email.ptr || m->password.ptr) {
         kl_net__respond_error(
             r, 400, "invalid_input", "\"code\" cannot be combined with \"user\", \"email\" or \"password\"");
         return;
     }
-    if (!r->local || !kl_login_code_use(r->loop->net->codes, m->code, kl_clock_mono_ns())) {
+    bool is_in_container = r->loop->net->options.container_command != NULL;
+    bool may_use_code = r->local || is_in_container;
+    if (!may_use_code || !kl_login_code_use(r->loop->net->codes, m->code, kl_clock_mono_ns())) {
         kl_net__count_error(r, KL_E_INVALID_CREDENTIALS);
         kl_net__respond_error(r, 401, "unauthorized",
-            "invalid login code: a code is valid once, for one minute, on the server's machine; run `kalam ui` to get "
-            "a new one");
+            is_in_container ? "invalid login code: a code is valid once, for one minute; run `kalam ui` in the "
+                              "server's container to get a new one"
+                            : "invalid login code: a code is valid once, for one minute, on the server's machine; run "
+                              "`kalam ui` to get a new one");
         return;
     }
     kl_net__auth(r)->op =
@@ -535,9 +546,11 @@ void kl_net__auth_status(struct kl_net__request *r) {
             providers[n++] = (struct kl_msg_provider){.name = kl_slice_str(p->name)};
         }
     }
+    const char *command = kl_net__container_command(r);
     kl_msg_put_setup_status(
         &r->out, &(struct kl_msg_setup_status){.needs_setup = needed,
                      .setup_forbidden = is_forbidden,
+                     .container_command = command != NULL ? kl_slice_str(command) : KL_SLICE_NONE,
                      .providers = n > 0 ? providers : NULL,
                      .n_providers = n,
                      .message = needed ? KL_S("No administrator has a password yet. Set the first one with POST "

@@ -73,6 +73,9 @@ struct kl_msg_login_response kl_net__login_response(
     struct kl_net__request *r, const struct kl_auth_op *op, struct kl_msg_user *ret_user);
 /* Responds with an authentication error. `code` is the error code from struct kl_auth_op, or NULL. */
 void kl_net__respond_auth_error(struct kl_net__request *r, enum kl_rc rc, const char *code, struct kl_err *err);
+/* Returns the command that runs kalam in the server's container, or NULL if there is no container or the request came
+ * through a proxy. */
+const char *kl_net__container_command(const struct kl_net__request *r);
 
 /* ==== signup_route.c ==== */
 struct kl_signup_op;

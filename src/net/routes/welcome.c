@@ -24,10 +24,13 @@ static void respond_page(struct kl_net__request *r) {
     } else {
         kl_buf_puts(&token, "$TOKEN");
     }
+    const char *in_container = kl_net__container_command(r);
+    kl_autofree char *command =
+        in_container != NULL ? kl_xstrdup(in_container) : kl_xprintf("kalam --url %.*s", KL_FMT(kl_net__base_url(r)));
     const struct kl_net__page_part parts[] = {{"version", KL_S(KL_VERSION)}, {"address", kl_net__base_url(r)},
-        {"token", kl_buf_view(&token)},
-        {"who", r->local ? KL_S("On this machine, the CLI connects as root without a password.")
-                         : KL_S("The CLI prompts for your user name and password.")},
+        {"token", kl_buf_view(&token)}, {"command", kl_slice_str(command)},
+        {"who", r->local || in_container != NULL ? KL_S("On this machine, the CLI connects as root without a password.")
+                                                 : KL_S("The CLI prompts for your user name and password.")},
         {"token_from", r->local ? KL_S("On this machine, the root token is in a file that is rewritten at each start.")
                                 : KL_S("Get a token from POST /v1/api/auth/login.")}};
     kl_net__respond_page(r, 200, &(struct kl_net__page){kl_net__welcome_page, parts, KL_LEN(parts), false});

@@ -4,10 +4,11 @@ import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { eventually } from '../lib/random.js';
-import { Server, cleanEnv, cliBinary } from '../lib/server.js';
+import { Server, cleanEnv, cliBinary, makeTempDir } from '../lib/server.js';
 
 let server: Server;
 before(async () => void (server = await Server.start()));
@@ -123,5 +124,49 @@ describe('kalam ui', () => {
     assert.deepEqual(await ended, [0, null]);
     assert.match(out(), /#code=/);
     assert.equal(existsSync(opened), false);
+  });
+});
+
+describe('a client with another address', () => {
+  /** Sends a request from an address that does not count as local, like that of a container's host. */
+  function request(to: Server, path: string, ...args: string[]) {
+    const all = ['--silent', '--interface', '127.0.0.2', ...args, `http://127.0.0.1:${to.port}${path}`];
+    return spawnSync('curl', all, { encoding: 'utf8' }).stdout;
+  }
+  const useCode = (to: Server, text: string, ...args: string[]) =>
+    JSON.parse(request(to, '/v1/api/auth/login', '--json', JSON.stringify({ code: text }), ...args));
+
+  test('cannot use a code outside a container', async () => {
+    assert.match(useCode(server, await code()).message, /invalid login code.*run `kalam ui`/);
+    assert.doesNotMatch(request(server, '/v1/api/auth/status'), /container/);
+  });
+
+  test("learns the container's command unless a proxy is in between, and can use its link", async (t) => {
+    const env = { KALAMDB_PUBLISHED_PORT: '9090' };
+    const inside = await Server.start({ env: { ...env, KUBERNETES_SERVICE_HOST: '10.0.0.1' } });
+    t.after(() => inside.stop());
+    const command = `kubectl exec -it ${hostname()} -- kalam`;
+    const ui = (dir: string) =>
+      spawnSync(cliBinary, ['ui', '-p', `${inside.port}`], { env: cleanEnv(dir, env), encoding: 'utf8' });
+    const host = makeTempDir();
+    assert.ok(ui(host).stderr.includes(`Run \`${command} ui\``));
+    mkdirSync(join(host, '.kalam/run'), { recursive: true });
+    writeFileSync(join(host, `.kalam/run/${inside.port}.token`), server.rootToken(), { mode: 0o600 });
+    assert.match(ui(host).stderr, /requires the local root token.*\n.*kubectl exec/);
+    assert.ok(request(inside, '/', '-H', 'Accept: text/html').includes(command));
+    assert.equal(JSON.parse(request(inside, '/v1/api/auth/status')).container_command, command);
+
+    const [, text] = /^http:\/\/localhost:9090\/ui\/#code=(\w+)\n$/.exec(ui(inside.dir).stdout)!;
+    for (const header of ['X-Forwarded-For: 203.0.113.9', 'X-Real-IP: 203.0.113.9', 'Forwarded: for=203.0.113.9']) {
+      assert.doesNotMatch(request(inside, '/v1/api/auth/status', '-H', header), /container/);
+    }
+    assert.equal(useCode(inside, text!).user.id, 'root');
+    assert.match(useCode(inside, text!).message, /invalid login code.*in the server's container/);
+
+    const rootToken = `Authorization: Bearer ${inside.rootToken()}`;
+    assert.match(
+      request(inside, '/v1/api/auth/code', '--json', '{}', '-H', rootToken),
+      /requires the local root token/,
+    );
   });
 });

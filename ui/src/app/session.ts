@@ -126,7 +126,8 @@ async function fetchStatus(): Promise<Partial<SetupStatus>> {
   return status;
 }
 
-const NO_ADMINISTRATOR = `No administrator has a password yet. Run "kalam ui" or "kalam" on the server's machine, and create a user with the role dba.`;
+const noAdministrator = (kalam = 'kalam') =>
+  `No administrator has a password yet. Run "${kalam} ui" or "${kalam}" on the server's machine, and create a user with the role dba.`;
 
 export async function start(): Promise<void> {
   const code = codeInUrl();
@@ -155,8 +156,8 @@ export async function start(): Promise<void> {
     }
     reason = code && message;
   }
-  const { needs_setup, setup_forbidden } = await fetchStatus();
-  reason ||= setup_forbidden ? NO_ADMINISTRATOR : undefined;
+  const { needs_setup, setup_forbidden, container_command } = await fetchStatus();
+  reason ||= setup_forbidden ? noAdministrator(container_command) : undefined;
   session.value = needs_setup && !setup_forbidden ? { state: 'new' } : { state: 'out', reason };
 }
 
