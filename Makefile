@@ -6,8 +6,8 @@ FUZZ_SECONDS ?= 60
 export FUZZ_SECONDS
 # The Node and npm that scripts/setup.sh installs take precedence over the system's.
 export PATH := $(CURDIR)/build/deps/bin:$(PATH)
-# OPTIMIZE=1 makes build, run, cluster, test, bench, bench-page, package and install use the server that is optimized
-# with a profile, as in a release. See scripts/optimize.sh.
+# OPTIMIZE=1 makes build, run, demo, cluster, test, bench, bench-page, package and install use the server that is
+# optimized with a profile, as in a release. See scripts/optimize.sh.
 PRESET := release
 ifeq ($(OPTIMIZE),1)
 PRESET := optimized
@@ -16,7 +16,7 @@ endif
 # These targets use what they have built, even if the environment names another build for the tests.
 cluster bench bench-page package: export KALAMDB_BUILD := build/$(PRESET)
 
-.PHONY: help setup build run cluster debug check test test-long qualify test-sanitize sdk generate docs docs-serve \
+.PHONY: help setup build run demo cluster debug check test test-long qualify test-sanitize sdk generate docs docs-serve \
     bench bench-page fuzz coverage fmt package release test-packages test-chart install clean
 
 help: ## list the targets
@@ -30,6 +30,10 @@ build: setup ## build kalamdb-server, kalam and lib/libkalamdb.so in build/relea
 
 run: build ## build, then serve on LISTEN (127.0.0.1:8080) with the data in DATA (./data)
 	@exec build/$(PRESET)/kalamdb-server --data $(DATA) --listen $(LISTEN)
+
+demo: build ## build, then run the team chat with sample accounts in build/demo; its database uses the port of LISTEN
+	@[ -d build/demo ] || build/$(PRESET)/kalam init --template team-chat build/demo >/dev/null
+	@cd build/demo && exec ../$(PRESET)/kalam dev --port $(lastword $(subst :, ,$(LISTEN)))
 
 cluster: build ## build, then run a cluster of three servers on ports 8080 to 8082, with the data in data/cluster
 	@RAFT_GROUPS=$(GROUPS) exec scripts/cluster.sh

@@ -7,13 +7,13 @@ import { createClient } from '@kalamdb/client';
 import { freePort } from '../../tests/it/lib/ports.js';
 import { createProject } from '../../tests/it/lib/project.js';
 import { eventually, long } from '../../tests/it/lib/random.js';
-import { Server } from '../../tests/it/lib/server.js';
+import { build, Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
 import { startModel } from './lib/openai.js';
 import { python } from './lib/python.js';
-import { signUp } from './lib/team_chat.js';
+import { signUp, visit } from './lib/team_chat.js';
 
 const root = resolve(import.meta.dirname, '../..');
 const GUIDE = 'docs/guides/projects.md';
@@ -239,6 +239,39 @@ test("the guide's three commands lead to a streamed reply in Chromium", {
   console.log(dev.output);
   await assert.rejects(fetch(site));
   await p.run('cd my-app/web && npx tsc'); // checks the declarations in the embedded packages
+});
+
+test('make demo prints an address and a login, stops on Ctrl+C, and keeps its data', { tier: 'long' }, async (t) => {
+  // The stand-ins for the scripts leave the build of the tests as it is.
+  const env = { ...process.env, MAKEFLAGS: '', OPTIMIZE: '', OPENAI_MODEL: '', BACKEND_PORT: String(await freePort()) };
+  const p = createProject(t, { 'scripts/setup.sh': '', 'scripts/build.sh': '' }, env);
+  await p.run(`chmod +x scripts/* && mkdir build && ln -s ${build} build/release`);
+  const browser = await openBrowser();
+  t.after(() => browser.close());
+
+  for (const isFirst of [true, false]) {
+    const address = `127.0.0.1:${await freePort()}`;
+    const demo = p.start(
+      `PATH=\${PATH#*:}; echo "group $$"; exec setsid make -f ${root}/Makefile demo LISTEN=${address}`,
+    );
+    const [, site] = await demo.prints(/Local: +(\S+)/, 600_000);
+    const [, email, secret] = await demo.prints(/^login +(\S+), password (\S+)/m);
+    const alice = await visit(browser, site);
+    await alice.field('Email').fill(email);
+    await alice.enter('Password', secret);
+    await alice.open('General');
+    if (isFirst) {
+      await alice.send('Hello');
+    }
+    await alice.reads('Thanks, @Alice. These messages come from seed.sql.', 'Hello');
+    await alice.page.close();
+
+    process.kill(-Number((await demo.prints(/^group (\d+)/))[1]), 'SIGINT');
+    await demo.exited;
+    for (const url of [site, `http://${address}`, `http://127.0.0.1:${env.BACKEND_PORT}`]) {
+      await assert.rejects(fetch(url));
+    }
+  }
 });
 
 test('the team chat runs in kalam dev without warnings, and builds for production', { tier: 'long' }, async (t) => {
