@@ -48,7 +48,7 @@ async function chat(ada: SupabaseClient, ben: SupabaseClient): Promise<void> {
   });
   await Promise.all([subscribe(adas.channel), subscribe(bens.channel)]);
 
-  // Some versions report the subscription before they send their token, which then precedes the broadcast.
+  // Version 2.50 reports the subscription before it sends its token, so wait for a reply that follows the token.
   assert.equal(await bens.channel.track({ name: 'Ben' }), 'ok');
   assert.equal(await adas.channel.track({ name: 'Ada' }), 'ok');
   await adas.channel.send({ type: 'broadcast', event: 'typing', payload: { name: 'Ada' } });
