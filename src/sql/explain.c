@@ -250,8 +250,11 @@ static struct kl_slice slot_name(struct print *p, const struct kl_select *sel, s
     }
     int col = s->slots[slot - s->first];
     if (s->list) {
-        const char *numbered = kl_arena_printf(p->arena, "%.*s.column%d", KL_FMT(step_name(s)), col + 1);
-        return kl_slice_str(numbered ? numbered : "");
+        bool is_named = s->list->names != NULL && s->list->names[col].len > 0;
+        const char *both =
+            is_named ? kl_arena_printf(p->arena, "%.*s.%.*s", KL_FMT(step_name(s)), KL_FMT(s->list->names[col]))
+                     : kl_arena_printf(p->arena, "%.*s.column%d", KL_FMT(step_name(s)), col + 1);
+        return kl_slice_str(both ? both : "");
     }
     struct kl_slice name = s->table ? col_name(s->table, col) : s->query->cols[col].name, of = step_name(s);
     if (name.len == 0 && s->query && s->query->output[col]->kind == KL_EXPR_KIND_SLOT) {
@@ -371,6 +374,15 @@ static void record_subqueries(struct print *p, const struct kl_expr *e) {
     kl_buf_deinit(&unseen);
 }
 
+static void record_call_subqueries(struct print *p, const struct kl_agg *call) {
+    record_subqueries(p, call->arg);
+    record_subqueries(p, call->second);
+    record_subqueries(p, call->filter);
+    for (size_t i = 0; i < call->n_order; i++) {
+        record_subqueries(p, call->order[i].expr);
+    }
+}
+
 static bool has_run(const struct print *p, const struct kl_select *s) {
     return p->stats && s->n_steps > 0 && p->stats[s->steps[0].number].loops > 0;
 }
@@ -391,7 +403,15 @@ static void join_order(struct print *p, const struct kl_select *s) {
         record_subqueries(p, s->output[i]);
     }
     for (size_t i = 0; i < s->n_aggs; i++) {
-        record_subqueries(p, s->aggs[i].arg);
+        record_call_subqueries(p, &s->aggs[i]);
+    }
+    for (size_t i = 0; s->stages != NULL && i < s->stages->n_windows; i++) {
+        const struct kl_window *w = &s->stages->windows[i];
+        record_call_subqueries(p, &w->call);
+        record_subqueries(p, w->distance);
+        for (size_t k = 0; k < w->n_keys; k++) {
+            record_subqueries(p, w->keys[k].expr);
+        }
     }
     subqueries(p, named);
 }

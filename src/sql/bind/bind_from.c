@@ -111,12 +111,23 @@ static enum kl_rc add_query_item(const struct kl_from_side *to, struct kl_select
     return kl_from__add_query(to, r, &item, n);
 }
 
+/* Binds a subquery, and adds it to FROM. */
 static enum kl_rc bind_query_item(
     const struct kl_from_side *to, struct kl_select_scope *inner, const struct kl_from_naming *n) {
     struct kl_scope_item item = {0};
+    bool is_values = inner->stmt->n_values_lists > 0;
     KL_TRY(bind_scope(inner));
     KL_TRY(kl_from__describe(inner, &item));
-    return add_query_item(to, inner, item, n);
+    struct kl_relation *list = is_values ? (struct kl_relation *)inner->query->relations[0] : NULL;
+    KL_TRY(add_query_item(to, inner, item, n));
+    if (list == NULL || list->list == NULL || n->alias == NULL) {
+        return KL_OK;
+    }
+
+    /* The aliases belong to the query around the list, which is usually flattened. */
+    struct kl_planner *p = inner->planner;
+    KL_TRY(kl_sql__plan_dup(p->top->plan, kl_pg__slice(n->alias->aliasname), &list->name, p->err));
+    return kl_from__name_list_columns(p, list, &item);
 }
 
 static bool selects_star(const PgQuery__SelectStmt *s) {

@@ -66,6 +66,15 @@ uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     return uses;
 }
 
+enum kl_rc kl_call__override_setting(struct kl_binder *b, struct kl_expr *name, struct kl_slice parameter,
+    struct kl_slice value, struct kl_expr **e, struct kl_err *err) {
+    struct kl_expr *args[4] = {name, *e};
+    KL_TRY(kl_expr_const(&b->eb, kl_val_text(parameter), &args[2], err));
+    KL_TRY(kl_expr_const(&b->eb, kl_val_text(value), &args[3], err));
+    return kl_sql__bind_template(
+        b, kl_sql__bind_expr, "CASE lower(#1) WHEN lower(#3) THEN #4 ELSE #2 END", args, e, err);
+}
+
 /* Makes *e, a call of current_setting() with the argument `name`, return the values in the SET clauses of the functions
  * that are being inlined. */
 static enum kl_rc apply_clauses(struct kl_binder *b, struct kl_expr *name, struct kl_expr **e, struct kl_err *err) {
@@ -76,13 +85,9 @@ static enum kl_rc apply_clauses(struct kl_binder *b, struct kl_expr *name, struc
         if (kl_expr__is_const(name) && (name->value.null || !kl_slice_ieq(kl_val_slice(&name->value), parameter))) {
             continue;
         }
-        struct kl_expr *args[4] = {name, *e};
         struct kl_slice value;
         KL_TRY(kl_clause_value(clauses.items[i], b->eb.arena, &value, err));
-        KL_TRY(kl_expr_const(&b->eb, kl_val_text(parameter), &args[2], err));
-        KL_TRY(kl_expr_const(&b->eb, kl_val_text(value), &args[3], err));
-        KL_TRY(kl_sql__bind_template(
-            b, kl_sql__bind_expr, "CASE lower(#1) WHEN lower(#3) THEN #4 ELSE #2 END", args, e, err));
+        KL_TRY(kl_call__override_setting(b, name, parameter, value, e, err));
     }
     return KL_OK;
 }

@@ -3,8 +3,10 @@
 #include "sql/bind/bind_item.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_catalog.h"
+#include "sql/bind/routine/inline.h"
 #include "sql/bind/scope.h"
 #include "sql/func/func.h"
+#include "sql/settings/settings.h"
 
 /* ---- names ---- */
 
@@ -74,6 +76,35 @@ static enum kl_rc bind_policy_filter(const struct kl_select_scope *s, const stru
     return KL_OK;
 }
 
+/* Makes pg_settings show the SET clauses of the functions that are being inlined, which its scan cannot see. */
+static enum kl_rc apply_clauses(struct kl_binder *b, struct kl_scope_item *item, struct kl_err *err) {
+    struct kl_expr *name = item->columns[kl_table_col(item->table, KL_S("name"))].expr;
+    struct kl_expr **setting = &item->columns[kl_table_col(item->table, KL_S("setting"))].expr;
+    struct kl_expr **source = &item->columns[kl_table_col(item->table, KL_S("source"))].expr;
+    struct kl_clauses clauses = {.in_policy = b->eb.in_policy};
+    KL_TRY(kl_call__inherit_clauses(b->ctx->session, b->eb.arena, &clauses, err));
+
+    for (size_t i = 0; i < clauses.n; i++) {
+        const struct kl_slice parameter = kl_clause_name(clauses.items[i]);
+        const struct kl_setting_def *d = kl_setting_find(parameter);
+        if (d == NULL) {
+            continue;
+        }
+        struct kl_slice value;
+        KL_TRY(kl_clause_value(clauses.items[i], b->eb.arena, &value, err));
+        if (d->type == KL_SETTING_DURATION) {
+            const char *ms = kl_arena_printf(b->eb.arena, "%lld", (long long)kl_setting_ms(value));
+            if (ms == NULL) {
+                return kl_sql__no_memory(err);
+            }
+            value = kl_slice_str(ms);
+        }
+        KL_TRY(kl_call__override_setting(b, name, parameter, value, setting, err));
+        KL_TRY(kl_call__override_setting(b, name, parameter, KL_S("session"), source, err));
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t, const struct kl_from_naming *n) {
     struct kl_planner *p = to->scope->planner;
     struct kl_scope_item item = {.table = t, .n_columns = t->n_cols + 2};
@@ -106,6 +137,9 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
             c->result_col.type = kl_catalog_value_type(c->result_col.type);
             KL_TRY(kl_expr_cast(p->eb, c->expr, c->result_col.type, 0, &c->expr, p->err));
         }
+    }
+    if (is_catalog && strcmp(t->name, "pg_settings") == 0) {
+        KL_TRY(apply_clauses(&to->scope->binder, &item, p->err));
     }
     item.marker = to->is_optional ? item.columns[t->n_cols].expr : NULL;
     item.lockable = r->provides;
@@ -222,6 +256,21 @@ enum kl_rc kl_from__add_shared(
 
 /* ---- lists ---- */
 
+enum kl_rc kl_from__name_list_columns(struct kl_planner *p, struct kl_relation *r, const struct kl_scope_item *item) {
+    struct kl_step_list *list = KL_ARENA_NEW(p->eb->arena, struct kl_step_list);
+    struct kl_slice *names = KL_ARENA_ARRAY(p->eb->arena, struct kl_slice, r->list->width + 1);
+    if (list == NULL || names == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    for (size_t i = 0; i < item->n_columns; i++) {
+        KL_TRY(kl_sql__plan_dup(p->top->plan, item->columns[i].result_col.name, &names[i], p->err));
+    }
+    *list = *r->list;
+    list->names = names;
+    r->list = list;
+    return KL_OK;
+}
+
 enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *lists, size_t n_lists,
     bool is_numbered, const struct kl_from_naming *n) {
     struct kl_planner *p = to->scope->planner;
@@ -240,7 +289,8 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
         }
     }
     c->result_col = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
-    return kl_from__add_query(to, r, &item, n);
+    KL_TRY(kl_from__add_query(to, r, &item, n));
+    return kl_from__name_list_columns(p, r, &item);
 }
 
 void kl_from__name_value(struct kl_scope_item *item) {

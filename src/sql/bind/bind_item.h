@@ -38,6 +38,8 @@ enum kl_rc kl_from__add_shared(
 /* Adds a relation with the columns of n_lists lists, which must have names. `is_numbered` adds an ordinality column. */
 enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *lists, size_t n_lists,
     bool is_numbered, const struct kl_from_naming *n);
+/* Gives the columns of a list relation the names of the item's columns, for EXPLAIN. */
+enum kl_rc kl_from__name_list_columns(struct kl_planner *p, struct kl_relation *r, const struct kl_scope_item *item);
 /* Makes the name of an item refer to its only column. item->columns must have space for a second one. */
 void kl_from__name_value(struct kl_scope_item *item);
 /* Adds a function in FROM, or the functions of ROWS FROM. */

@@ -52,7 +52,8 @@ struct kl_step_list {
     const struct kl_list_call *calls;
     size_t n_calls;
     size_t width; /* total width of the calls; an extra column at this index holds the 1-based row number */
-    bool per_row; /* whether even uncorrelated arguments are evaluated again for each outer row */
+    const struct kl_slice *names; /* for EXPLAIN: width + 1 column names, each of which may be empty; or NULL */
+    bool per_row;                 /* whether even uncorrelated arguments are evaluated again for each outer row */
 };
 
 /* How the rows of a step's queries are combined. INTERSECT and EXCEPT have exactly two queries, and the step's slots

@@ -83,6 +83,7 @@ test('the settings of a transaction last across its requests, and follow its sav
 
 test('a function reads the values of the SET clauses of its callers', async () => {
   await db.rows(`SET work_mem = '2MB'; CREATE VIEW memory AS SELECT current_setting('work_mem') AS m FROM single;
+    CREATE VIEW all_pg_settings AS SELECT name, setting, source FROM pg_settings;
     CREATE FUNCTION inner_setting(n text) RETURNS text LANGUAGE sql STABLE SET statement_timeout = 3000
       AS 'SELECT current_setting(n)'`);
   for (const body of [
@@ -94,6 +95,7 @@ test('a function reads the values of the SET clauses of its callers', async () =
     'RETURN (SELECT inner_setting(n) FROM single)',
     'RETURN (SELECT m FROM memory)',
     'RETURN (SELECT setting FROM pg_settings WHERE name = n)',
+    'RETURN (SELECT setting FROM all_pg_settings WHERE name = n)',
     "EXECUTE 'SELECT setting($1)' INTO n USING n; RETURN n",
     'CREATE TABLE IF NOT EXISTS single (a int); RETURN (SELECT setting(n) FROM single)',
   ]) {
@@ -111,6 +113,12 @@ test('a function reads the values of the SET clauses of its callers', async () =
     SET statement_timeout = 60000 SET search_path = public, pg_temp
     AS $$ SELECT setting('statement_timeout'), inner_setting('statement_timeout'), setting('search_path') FROM single $$`);
   assert.deepEqual(await ann.rows('SELECT own, callee, path FROM nested()'), [['1min', '3s', 'public, pg_temp']]);
+
+  await db.rows(`CREATE VIEW timeouts AS SELECT setting, source FROM all_pg_settings WHERE name = 'statement_timeout';
+    CREATE FUNCTION listed() RETURNS TABLE (setting text, source text) LANGUAGE sql STABLE SET statement_timeout = '4s'
+      AS 'SELECT * FROM timeouts'`);
+  assert.deepEqual(await root.rows('SELECT * FROM listed()'), [['4000', 'session']]);
+  assert.notEqual(await root.value('SELECT setting FROM timeouts'), '4000');
   await db.rows('RESET work_mem');
 });
 

@@ -59,6 +59,9 @@ void kl_call__leave(struct kl_call *call);
  * The items are allocated in `arena`. */
 enum kl_rc kl_call__inherit_clauses(
     const struct kl_session *session, struct kl_arena *arena, struct kl_clauses *clauses, struct kl_err *err);
+/* Makes *e return `value` if the expression `name` is the name of the parameter. */
+enum kl_rc kl_call__override_setting(struct kl_binder *b, struct kl_expr *name, struct kl_slice parameter,
+    struct kl_slice value, struct kl_expr **e, struct kl_err *err);
 /* Converts the arguments to their declared types. Fails if one cannot be evaluated repeatedly. */
 enum kl_rc kl_call__convert_arguments(struct kl_call *call, struct kl_binder *b);
 /* Converts a value that the body returns to its declared type. Fails if there is no assignment cast. */
