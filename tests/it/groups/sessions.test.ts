@@ -46,6 +46,20 @@ describe('a session in another group', { concurrency: false }, () => {
     assert.deepEqual(await ann.rows('SELECT id FROM copied ORDER BY id'), [[1], [2]]);
   });
 
+  test("a function's CREATE TABLE AS sees its SET clauses, or is rejected", async (t) => {
+    const define = (target: string) =>
+      root.ok(`CREATE OR REPLACE FUNCTION fill() RETURNS void LANGUAGE plpgsql SET work_mem = '1GB'
+        AS $$ BEGIN CREATE ${target} AS SELECT current_setting('work_mem') AS memory; END $$`);
+    for (const node of [zero, one]) {
+      const wire = await connect(t, node, 'ann');
+      await define("TABLE filled WITH (type = 'USER')");
+      await assert.rejects(wire.rows('SELECT fill()'), /cannot both run DDL and access/);
+      await define('TEMPORARY TABLE filled');
+      await wire.rows('SELECT fill()');
+      assert.equal(await wire.value('SELECT memory FROM filled'), '1GB');
+    }
+  });
+
   test('VALIDATE CONSTRAINT checks the rows of every group', async () => {
     await root.ok('CREATE USER TABLE replies (id INT PRIMARY KEY, parent INT)');
     await ann.ok('INSERT INTO replies VALUES (1, -1)');
