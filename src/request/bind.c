@@ -508,11 +508,11 @@ static bool changes_definitions(const struct kl_plan *p) {
 /* Returns true if a binding error may disappear once the request's earlier DDL has run. CREATE can supply a missing
  * name, and ALTER or DROP can also change columns and types. Inside a transaction any error can be deferred, because a
  * failure rolls everything back. */
-static bool may_defer_error(enum kl_rc rc, bool altered, bool in_transaction) {
+static bool may_defer_error(enum kl_rc rc, const struct kl_err *err, bool altered, bool in_transaction) {
     if (kl__needs_pool(rc) || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
         return false;
     }
-    return in_transaction || rc == KL_E_NOT_FOUND || (altered && rc != KL_E_INVALID_SQL);
+    return in_transaction || rc == KL_E_NOT_FOUND || (altered && !err->is_syntax);
 }
 
 /* Appends a copy of `s` to r->stmts. Fails if the request has too many statements or runs out of memory. */
@@ -643,7 +643,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         /* An unknown type in a query may be the row type of a table that the request creates. */
         bool lacks_type = rc != KL_OK && r->err->state == KL_STATE_UNDEFINED_OBJECT && !kl_sql_is_command(s->text.text);
         if (rc != KL_OK && ddl_before &&
-            (lacks_type || may_defer_error(rc, altered_before, in_transaction || defers_all || s->piece > 0))) {
+            (lacks_type || may_defer_error(rc, r->err, altered_before, in_transaction || defers_all || s->piece > 0))) {
             defers_all |= kl_sql_defines_function(s->text.text); /* later statements may call it */
             rc = KL_OK;
             continue;

@@ -283,3 +283,22 @@ test('a rename replaces columns, and not the keywords that are spelled like them
   await fails("INSERT INTO e VALUES (NULL, ''' value')", '23514');
   await run(`ALTER TABLE ${schema}.e DROP CONSTRAINT e_time_check`);
 });
+
+test('over HTTP, a script can drop a namespace or a table, and create the table again with other columns', async () => {
+  await run(
+    'CREATE NAMESPACE again; CREATE NAMESPACE inputs; CREATE TABLE again.t (a INT); CREATE TABLE inputs.pairs (a INT, b INT)',
+  );
+  await run('INSERT INTO inputs.pairs VALUES (1, 2)');
+  for (const drop of ['DROP NAMESPACE again CASCADE; CREATE NAMESPACE again', 'DROP TABLE again.t']) {
+    await server
+      .root()
+      .all(`${drop}; CREATE TABLE again.t (a INT, b INT); INSERT INTO again.t SELECT * FROM inputs.pairs`);
+    await server.root().all(`${drop}; CREATE TABLE again.t (a INT); INSERT INTO again.t VALUES (1)`);
+  }
+
+  // A syntax error is still found before any statement runs.
+  for (const typo of ['SELECT FROM WHERE', 'CREATE USER', 'STORAGE FLUSH', 'ALTER TABLE again.t']) {
+    await server.root().fail(`DROP TABLE again.t; ${typo}`);
+    await run('SELECT a FROM again.t');
+  }
+});
