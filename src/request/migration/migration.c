@@ -429,19 +429,17 @@ static enum kl_rc check_request(
     return rc;
 }
 
-/* Makes every later write to the table a conflict for a serializable UPDATE or DELETE over all users. Its read set
- * covers only the users who already have rows. */
-static enum kl_rc watch_all_users(
-    struct kl__run *r, const struct kl_cat *cat, const struct kl__stmt *s, struct kl_err *err) {
+enum kl_rc kl__migration_watch_all_users(
+    struct kl__run *r, struct kl__workspace *ws, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
-    if (r->open == NULL || r->open->read_committed || (p->kind != KL_PLAN_UPDATE && p->kind != KL_PLAN_DELETE) ||
-        kl__write_reach(s) != KL__REACH_ALL || committed_user_table(cat, p->table) == NULL) {
+    if ((p->kind != KL_PLAN_UPDATE && p->kind != KL_PLAN_DELETE) || kl__write_reach(s) != KL__REACH_ALL) {
         return KL_OK;
     }
     if (kl_loop_is_current(r->engine_loop->loop)) {
         return KL_E_NEEDS_POOL;
     }
-    return kl__workspace_watch(r->open->ws, p->table->id, true, err);
+    kl_auto_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
+    return committed_user_table(cat, p->table) != NULL ? kl__workspace_watch(ws, p->table->id, true, err) : KL_OK;
 }
 
 enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
@@ -454,8 +452,8 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
     if (rc == KL_OK) {
         rc = add_statement(&(struct check){r, cat, covered_user(s), uses, false, err}, s);
     }
-    if (rc == KL_OK) {
-        rc = watch_all_users(r, cat, s, err);
+    if (rc == KL_OK && r->open != NULL && !r->open->read_committed) {
+        rc = kl__migration_watch_all_users(r, r->open->ws, s, err);
     }
     kl_cat_release(cat);
     return rc;

@@ -11,6 +11,10 @@ void kl__migration_note_query(struct kl__run *r, const struct kl_plan *query);
  * the transaction a migration that skips the rows of other users. Called in the query pool, before the statement runs
  * and while the workspace is paused. */
 enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
+/* If the statement is an UPDATE or DELETE over all users, makes every later write to its table a conflict, because its
+ * read set covers only the users who already have rows. Call before a serializable transaction takes its snapshot. */
+enum kl_rc kl__migration_watch_all_users(
+    struct kl__run *r, struct kl__workspace *ws, const struct kl__stmt *s, struct kl_err *err);
 /* Returns true if `s` drops data after a query, or after writes in earlier transactions of its request. Such a
  * statement needs kl__migration_check even though no transaction is open. */
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s);

@@ -11,9 +11,12 @@
  * execution.transaction_timeout_ms has passed. For an untrusted account, that time is at most KL__LOCK_CONTENDED_MS. */
 #include "base/fault.h"
 #include "request/access.h"
+#include "request/each_user.h"
 #include "request/lock_tables.h"
+#include "request/migration/migration.h"
 #include "request/run.h"
 #include "request/steps.h"
+#include "request/txn/stages.h"
 #include "storage/writer/locks/locks.h"
 #include "txn/state.h"
 #include "txn/validate.h"
@@ -213,10 +216,23 @@ static void prepare_commit(struct kl__run *r) {
 
 /* ---- in the query pool ---- */
 
+/* Watches the tables that a serializable transaction changes for all users. A job's batch reads committed rows. */
+static enum kl_rc watch_tables(struct kl__run *r, struct kl_err *err) {
+    const struct kl__txn *x = r->txn;
+    if (x == NULL || r->optimistic != &x->optimistic || x->read_committed || kl__user_batch_of(r->request) != NULL) {
+        return KL_OK;
+    }
+    for (size_t i = x->from; i < x->to; i++) {
+        KL_TRY(kl__migration_watch_all_users(r, r->optimistic->ws, &r->stmts[i], err));
+    }
+    return KL_OK;
+}
+
 /* Runs one attempt of the write against a snapshot, in the query pool, and prepares its commit. */
 static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
     struct kl__optimistic *b = r->optimistic;
     KL_TRY(kl__settle_locks(r));
+    KL_TRY(watch_tables(r, err));
     (void)(r->unit_to > 0 && kl_fault("txn.snapshot"));
     KL_TRY(kl__workspace_begin(b->ws, err));
     r->snap = kl__workspace_snapshot(b->ws);

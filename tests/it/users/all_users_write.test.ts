@@ -263,6 +263,19 @@ test("a serializable write conflicts with a user's first row", { singleGroup: 'w
   wire.close();
 });
 
+test("a serializable write in one request does not miss a user's first row", {
+  singleGroup: 'wide transaction',
+}, async () => {
+  const t = await notes();
+  const write = root.all(`BEGIN; ${all(`UPDATE ${t} SET n = 1 WHERE n = 0`)}; SELECT pg_sleep(0.4); COMMIT`);
+  await root.ok('SELECT pg_sleep(0.1)');
+  await root.ok(as(last, `INSERT INTO ${t} (id) VALUES (1)`));
+  await write;
+  // On a busy machine, the insert may follow the commit.
+  const newest = await root.value(all(`SELECT max(_seq) FROM ${t} WHERE n = 1`));
+  assert.equal(await count(`${t} WHERE n = 0 AND _seq < ${newest}`), 0);
+});
+
 test('a copy into a SHARED table omits dropped users, so its source cannot be dropped', {
   singleGroup: 'wide transaction',
 }, async () => {
