@@ -189,6 +189,21 @@ test('links survive a dump, a restart and a restore', async (t) => {
   }
 });
 
+test('a restore reports a linked subject that has since got its own account', async (t) => {
+  const node = await Server.start({ config });
+  t.after(() => node.stop());
+  const root = node.root();
+  await root.ok(`CREATE USER 'acme-1' ${identity('moved')}`);
+  await runJob(root, "BACKUP DATABASE TO 'all'");
+  await root.ok(`ALTER USER 'acme-1' DROP ${identity('moved')}`);
+  const own = await idOf('moved', node);
+  await runJob(root, "RESTORE DATABASE FROM 'all'");
+  const message = await root.value("SELECT message FROM system.jobs WHERE job_type = 'restore'");
+  assert.match(String(message), new RegExp(`warning: restored links hide 1 newer account.*'${own}'`));
+  await root.ok(`ALTER USER 'acme-1' DROP ${identity('moved')}`);
+  assert.equal(await idOf('moved', node), own);
+});
+
 test("a tenant's restore fails if another account has one of its links", async (t) => {
   const copy = await Server.start({ config });
   t.after(() => copy.stop());
@@ -206,6 +221,15 @@ test("a tenant's restore fails if another account has one of its links", async (
   });
   assert.equal(await caller(), 'holder');
   await root.ok(`ALTER USER holder DROP ${link}`);
+
+  const own = await caller();
+  await root.ok(restore);
+  await eventually(async () => {
+    const jobs = await root.rows('SELECT message, exception_trace FROM system.jobs');
+    assert.match(JSON.stringify(jobs), /one of its identities has the account/);
+  });
+  await root.ok(`DROP USER '${own}' IMMEDIATELY`);
+  await untilErased(root, String(own));
   await root.ok(restore);
   await eventually(() => root.ok("ALTER USER 'acme-hal' LOGIN"));
   assert.equal(await caller(), 'acme-hal');

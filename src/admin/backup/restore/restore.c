@@ -20,6 +20,7 @@
 #include "modules/connectors/secrets.h"
 #include "modules/topics/topics.h"
 #include "modules/users/users.h"
+#include "oidc/link.h"
 #include "storage/scan/scan.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/timers.h"
@@ -36,6 +37,7 @@ struct job {
     struct kl__restore_list displaced;   /* users whose email address was given to a restored account */
     size_t n_lost_addresses;             /* number of those users who are left without an address */
     struct kl_slice first_lost_address;  /* the first such user */
+    struct kl__restore_list shadowed;    /* users whose provider's subject now logs in to a restored account */
     struct kl__restore_list kept_topics; /* the backup's topics that this server already has */
     size_t n_kept_accounts;              /* number of the backup's accounts that this server already has */
 };
@@ -209,6 +211,28 @@ static enum kl_rc take_identities(struct job *j, struct kl_batch *batch, const s
     return kl_ignore_missing(rc);
 }
 
+/* Lists the accounts that a provider has created for the linked subjects of a restored account. The links take
+ * precedence. */
+static enum kl_rc note_shadowed(struct job *j, struct kl_batch *batch, const struct kl_user *u, struct kl_err *err) {
+    const struct kl_oidc *providers = kl_tokens_providers(j->run.engine->options.tokens);
+    kl_auto_arena scratch;
+    kl_arena_init(&scratch, 0);
+    struct kl_identities links;
+    KL_TRY(kl_user_identities(u, &scratch, &links, err));
+
+    for (size_t i = 0; i < links.n; i++) {
+        struct kl_user own;
+        enum kl_rc rc = kl_oidc_own_account(providers, batch, links.items[i], &scratch, &own, err);
+        if (rc == KL_OK && !kl_slice_eq(own.id, u->id)) {
+            kl_log_warn("backup", "the identity of user \"%.*s\" now logs in to the restored user \"%.*s\"",
+                KL_FMT(own.id), KL_FMT(u->id));
+            rc = kl__restore_list_add(&j->run, &j->shadowed, own.id, KL_S(""), err);
+        }
+        KL_TRY(kl_ignore_missing(rc));
+    }
+    return KL_OK;
+}
+
 /* Gives the restored account `u` its current address and credentials if the owner of that address has expelled a
  * possible stranger since the backup. A privileged account gets those of the backup, because no mailbox may open it. */
 static void keep_expulsion(const struct kl_user *current, struct kl_user *u) {
@@ -250,6 +274,7 @@ static enum kl_rc put_user(
         }
     }
     KL_TRY(take_identities(j, batch, &u, err));
+    KL_TRY(note_shadowed(j, batch, &u, err));
     struct kl_arena scratch;
     kl_arena_init(&scratch, 0);
     rc = kl_user_by_email(NULL, batch, u.email, &scratch, &holder, err);
@@ -585,6 +610,13 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     report_migrations(j);
     report_secrets(j);
     report_kept(j);
+    if (j->shadowed.n > 0) {
+        kl__job_add_message(run->job,
+            "warning: restored links hide %zu newer account(s), including '%.*s' (see the server log, and run ALTER "
+            "USER "
+            "... DROP IDENTITY to return to them)",
+            j->shadowed.n, KL_FMT(j->shadowed.items[0].name));
+    }
     if (j->n_lost_addresses > 0) {
         kl__job_add_message(run->job, "%zu account(s) lost their email address to a restored account, including '%.*s'",
             j->n_lost_addresses, KL_FMT(j->first_lost_address));
@@ -613,6 +645,7 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
     free(j.connectors.items);
     free(j.changed.items);
     free(j.displaced.items);
+    free(j.shadowed.items);
     return rc;
 }
 

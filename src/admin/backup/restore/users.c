@@ -10,6 +10,7 @@
 #include "auth/self_deleted.h"
 #include "ddl/ddl.h"
 #include "modules/users/erasure/erasure.h"
+#include "oidc/link.h"
 
 #include <stdio.h>
 
@@ -69,7 +70,24 @@ static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_chan
     return kl_cat_check_types(kl_catalog_draft(catalog), err);
 }
 
-/* Creates an account unless it exists. Fails if another account has its email address or one of its links. */
+/* Fails if a provider has created an account for one of the user's linked subjects. */
+static enum kl_rc check_subjects(
+    struct kl__restore_run *run, struct kl_batch *batch, const struct kl_user *u, struct kl_err *err) {
+    const struct kl_oidc *providers = kl_tokens_providers(run->engine->options.tokens);
+    struct kl_identities links;
+    KL_TRY(kl_user_identities(u, &run->arena, &links, err));
+    for (size_t i = 0; i < links.n; i++) {
+        struct kl_user own;
+        enum kl_rc rc = kl_oidc_own_account(providers, batch, links.items[i], &run->arena, &own, err);
+        if (rc == KL_OK) {
+            return kl_fail(err, KL_E_EXISTS, "one of its identities has the account \"%.*s\"", KL_FMT(own.id));
+        }
+        KL_TRY(kl_ignore_missing(rc));
+    }
+    return KL_OK;
+}
+
+/* Creates an account unless it exists. Fails if another account has its email address or one of its identities. */
 static enum kl_rc create_account(
     struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
     struct kl_user u;
@@ -83,6 +101,9 @@ static enum kl_rc create_account(
     if (rc == KL_OK) {
         rc = kl_fail(err, KL_E_EXISTS, "one of its identities is linked to user \"%.*s\"", KL_FMT(holder.id));
     } else if (rc == KL_E_NOT_FOUND) {
+        rc = check_subjects(run, batch, &u, err);
+    }
+    if (rc == KL_OK) {
         rc = kl_user_change(batch, &u, KL_EMAIL_REJECT, &run->arena, err);
     }
     if (rc != KL_OK) {
