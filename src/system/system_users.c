@@ -159,20 +159,26 @@ enum kl_rc kl__sys_quota(struct kl__sys *r, struct kl_slice key, struct kl_slice
 }
 
 /* ---- exports ----
- * Completed exports are listed from their files, and all others from their jobs. Every role can run SHOW EXPORT, so a
- * session that is not an administrator's sees only its own exports. */
+ * Completed exports are listed from their files. The others, and those that this node has not copied yet, are listed
+ * from their jobs. Every role can run SHOW EXPORT, so a session that is not an administrator's sees only its own
+ * exports. */
 
 struct exports {
     struct kl__sys *output;
     struct kl_engine_node node; /* supplies this node's API address for download URLs */
+    struct kl_map listed;       /* has the job ids of the listed files, which are in `arena` */
+    struct kl_arena arena;
 };
 
 /* Appends the row for a completed export, with its download URL. */
 static enum kl_rc file_row(void *ctx, const struct kl__export_file *f) {
     struct exports *x = ctx;
     struct kl_buf message = {0};
-    kl_buf_printf(&message, "Ready to download: %llu bytes, kept for %u days", (unsigned long long)f->bytes,
-        x->output->engine->options.export_days);
+    kl_buf_puts(&message, "Ready to download: ");
+    if (f->path != NULL) {
+        kl_buf_printf(&message, "%llu bytes, ", (unsigned long long)f->bytes);
+    }
+    kl_buf_printf(&message, "kept for %u days", x->output->engine->options.export_days);
     kl__sys_copy(x->output, KL_T_TEXT, kl_slice_str(f->job));
     kl__sys_copy(x->output, KL_T_TEXT, f->user);
     kl__sys_text(x->output, kl__job_status_name(KL__JOB_COMPLETED));
@@ -191,17 +197,50 @@ static enum kl_rc file_row(void *ctx, const struct kl__export_file *f) {
     return kl__sys_rc(x->output);
 }
 
-/* Appends the row for an export job that has not completed. The cause of a failure is omitted, because it is meant only
- * for administrators, who can find it in system.jobs. */
+/* Appends the row for a completed export that only other nodes have. A download fetches it from them. */
+static enum kl_rc remote_file_row(struct exports *x, const struct kl__job_view *job, struct kl_slice user) {
+    struct kl_engine *e = x->output->engine;
+    struct kl__export_file f = {.user = user};
+    kl_autofree char *name = kl_xprintf("%.*s.%s.zip", KL__EXPORT_STAMP_LEN, job->subject, job->id);
+    if (e->cluster == NULL || kl_map_get(&x->listed, kl_slice_str(job->id)) != NULL ||
+        !kl__export_parse_name(name, &f)) {
+        return KL_OK;
+    }
+
+    /* A later account with the same name must not see the export. */
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    struct kl_user account;
+    bool is_retained = kl__export_should_retain(e, &f) &&
+                       kl_user_get(e->options.store, user, &arena, &account, NULL) == KL_OK &&
+                       account.created_us <= job->created_us;
+    return is_retained ? file_row(x, &f) : KL_OK;
+}
+
+static enum kl_rc local_file_row(void *ctx, const struct kl__export_file *f) {
+    struct exports *x = ctx;
+    struct kl_slice job = kl_arena_dup(&x->arena, kl_slice_str(f->job));
+    if (job.ptr == NULL) {
+        return KL_E_NOMEM;
+    }
+    kl_map_put(&x->listed, job, x);
+    return file_row(x, f);
+}
+
+/* Appends the row for an export job whose file is not listed. The cause of a failure is omitted, because it is meant
+ * only for administrators, who can find it in system.jobs. */
 static enum kl_rc export_job_row(void *ctx, const struct kl__job_view *job) {
     struct exports *x = ctx;
     size_t prefix = strlen(KL__EXPORT_KEY);
-    if (strncmp(job->key, KL__EXPORT_KEY, prefix) != 0 || job->status == KL__JOB_COMPLETED) {
+    if (strncmp(job->key, KL__EXPORT_KEY, prefix) != 0) {
         return KL_OK;
     }
     const struct kl_session *session = x->output->session;
     if (!kl_role_is_admin(session->role) && !kl_slice_eq(session->user, kl_slice_str(job->key + prefix))) {
         return KL_OK;
+    }
+    if (job->status == KL__JOB_COMPLETED) {
+        return remote_file_row(x, job, kl_slice_str(job->key + prefix));
     }
     kl__sys_copy(x->output, KL_T_TEXT, kl_slice_str(job->id));
     kl__sys_copy(x->output, KL_T_TEXT, kl_slice_str(job->key + prefix));
@@ -224,12 +263,15 @@ enum kl_rc kl__sys_exports(struct kl__sys *r) {
     if (e->options.server_info.node != NULL) {
         e->options.server_info.node(e->options.server_info.ctx, &x.node);
     }
-    if (kl_role_is_admin(r->session->role)) {
-        KL_TRY(kl__exports_each_all(e, file_row, &x));
-    } else {
-        KL_TRY(kl__exports_each(e, r->session->user, file_row, &x));
+    kl_arena_init(&x.arena, 0);
+    enum kl_rc rc = kl_role_is_admin(r->session->role) ? kl__exports_each_all(e, local_file_row, &x)
+                                                       : kl__exports_each(e, r->session->user, local_file_row, &x);
+    if (rc == KL_OK) {
+        rc = kl__jobs_each(e->jobs, export_job_row, &x);
     }
-    return kl__jobs_each(e->jobs, export_job_row, &x);
+    kl_map_deinit(&x.listed);
+    kl_arena_deinit(&x.arena);
+    return rc;
 }
 
 /* ---- erasures ---- */

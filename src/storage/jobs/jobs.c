@@ -589,6 +589,7 @@ static enum kl_rc visit_job(const struct kl__job *job, unsigned max_retries, kl_
     bool pauses = job->status == KL__JOB_RETRYING;
     const struct kl__job_view v = {.id = job->id,
         .type = job->type,
+        .subject = job->subject,
         .parameters = job->parameters,
         .key = job->key,
         .status = job->status,

@@ -145,7 +145,7 @@ enum kl__job_status { /* these values are stored on disk */
 /* Returns the name of a status as shown in system.jobs. */
 const char *kl__job_status_name(enum kl__job_status s);
 struct kl__job_view {
-    const char *id, *type, *parameters, *key; /* key is empty if the job has none */
+    const char *id, *type, *subject, *parameters, *key; /* key is empty if the job has none */
     enum kl__job_status status;
     const char *message, *error; /* empty if there is none */
     unsigned retries, max_retries;

@@ -60,6 +60,13 @@ test('an export completes with a quorum, and the slow follower gets it later', a
   const status = `SELECT status FROM system.jobs WHERE job_id = '${id}'`;
   await eventually(async () => assert.equal(await leader.root().value(status), 'completed'), 25_000);
   assert.deepEqual(copies(), [0, 1]);
+  const listed = async (node: Server) => {
+    const rows = await node.root().rows('SELECT job_id, status, download_url FROM system.exports');
+    return rows.map(([job, state, url]) => [job, state, String(url).replace(/.*\/v1/, '')]);
+  };
+  assert.equal((await listed(leader)).length, 1);
+  for (const node of followers)
+    await eventually(async () => assert.deepEqual(await listed(node), await listed(leader)));
   resume(followers[0]);
   await eventually(() => assert.deepEqual(copies(), [1, 1]), 30_000);
 });
