@@ -2,8 +2,8 @@
  * Each release adds at most one version, and its own tests/fixtures.
  *
  *     26   KalamDB 0.1.0
- *     27   the next release: the job verify_backup, log entries in which rows follow a logout of the feed, and the
- *          flag of a change record that covers all cascades */
+ *     27   the next release: the job verify_backup, log entries in which rows follow a logout of the feed, the
+ *          flag of a change record that covers all cascades, and the time of a connector's error */
 #include "base/format.h"
 
 #include <stdatomic.h>

@@ -2,8 +2,11 @@
  * groups had the same shard map, so that a move neither omits nor repeats a user.
  *
  *     gather     relation u32 | column count u16 | session | is list u8 | count u32 | the listed users
- *     response   version of the shard map u64 | values, row by row, as in remote.c */
+ *                | [1 u8, since format 27 and only for system.connectors: requests the times of errors]
+ *     response   version of the shard map u64 | for each row: values, as in remote.c | [time of last_error i64] */
 #include "system/gather.h"
+#include "base/format.h"
+#include "modules/connectors/connector.h"
 #include "sql/exec/notices.h"
 #include "sql/settings/session_codec.h"
 #include "storage/rpc/peer_requests.h"
@@ -91,8 +94,19 @@ static bool is_own_row(
     return kl__own_group(e) == (user->null ? 0 : kl__group_of_user(e, kl_val_slice(user)));
 }
 
+static enum kl_rc put_error_time(
+    struct kl_engine *e, const struct kl_val *connector, struct kl_buf *out, struct kl_err *err) {
+    kl_autofree char *name =
+        kl_xprintf("%.*s.%.*s", KL_FMT(kl_val_slice(&connector[0])), KL_FMT(kl_val_slice(&connector[1])));
+    struct kl_connector_status status;
+    KL_TRY(kl_connector__status_get(e->options.store, name, &status, err));
+    kl_buf_le64(out, (uint64_t)status.error_us);
+    return KL_OK;
+}
+
 /* Writes the response for this group. `query` supplies the engine, the session, the deadline and the users. */
-static enum kl_rc put_own_rows(struct kl__sys query, uint32_t relation, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc put_own_rows(
+    struct kl__sys query, uint32_t relation, bool has_times, struct kl_buf *out, struct kl_err *err) {
     struct kl_engine *e = query.engine;
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_table *t = kl_cat_table_by_id(cat, relation);
@@ -126,6 +140,7 @@ static enum kl_rc put_own_rows(struct kl__sys query, uint32_t relation, struct k
                                                    t->qualified.ptr, kl__own_group(e));
     while (rc == KL_OK && (rc = source->next(source, row, err)) == KL_OK) {
         kl__sys_encode_values(row, is_own_row(e, cat, t, row) ? t->n_cols : 0, out);
+        rc = has_times ? put_error_time(e, row, out, err) : KL_OK;
         if (out->failed || out->len > ROWS_BYTES) {
             rc = kl_fail(err, KL_E_TOO_LARGE, "%s exceeds the limit of %zu bytes in group %u", t->qualified.ptr,
                 ROWS_BYTES, kl__own_group(e));
@@ -165,9 +180,10 @@ static enum kl_rc serve(
         list[i] = kl_read_lstr(&in);
     }
     query.users.list = list;
+    bool has_times = relation == KL_SYS_CONNECTORS && in.ptr != in.end && kl_read_u8(&in) != 0;
     KL_TRY(kl__check_read(&in, err));
     KL_TRY(kl__wait_until_current(e, true, err));
-    return put_own_rows(query, relation, response, err);
+    return put_own_rows(query, relation, has_times, response, err);
 }
 
 const struct kl_peer_source kl__gather_service = {.kind = "gather", .handle = serve};
@@ -184,22 +200,32 @@ void kl__sys_warn_partial(struct kl__sys *r, const struct kl_table *t, unsigned 
     }
 }
 
-/* Merges the columns of system.connectors that are not sums. The row with the worse state supplies the error. */
-static void merge_connector(const struct kl_table *t, struct kl_val *row, const struct kl_val *other) {
+/* The rows that have been combined so far. */
+struct merging {
+    bool has_times;
+    struct kl_map numbers;  /* maps each key to the number of its row, starting at 1 */
+    struct kl_map error_us; /* maps the key of a connector to the time of its last_error, plus 1 */
+};
+
+/* Merges the columns of system.connectors that are not sums. The row with the worse state supplies the error, or else
+ * the one with the newer error. Returns true if that is `other`. */
+static bool merge_connector(const struct kl_table *t, struct kl_val *row, const struct kl_val *other, bool is_newer) {
     size_t state = column_of(t, "state"), error = column_of(t, "last_error"), age = column_of(t, "lag_seconds");
+    const struct kl_slice own_state = kl_val_slice(&row[state]), other_state = kl_val_slice(&other[state]);
+    bool is_running = kl_slice_eq_str(own_state, "running");
+    bool is_worse = is_running && kl_slice_eq_str(other_state, "retrying");
+    bool is_peer = (is_running || kl_slice_eq_str(own_state, "retrying")) && kl_slice_eq(own_state, other_state);
+    bool replaces = is_worse || row[error].null || (is_peer && is_newer && !other[error].null);
+
     row[age].i = KL_MAX(row[age].i, other[age].i);
-    if (kl_slice_eq_str(kl_val_slice(&row[state]), "running") &&
-        kl_slice_eq_str(kl_val_slice(&other[state]), "retrying")) {
-        row[state] = other[state];
-        row[error] = other[error];
-    } else if (row[error].null) {
-        row[error] = other[error];
-    }
+    row[state] = is_worse ? other[state] : row[state];
+    row[error] = replaces ? other[error] : row[error];
+    return replaces;
 }
 
-/* Appends the encoded rows. `merged` maps each key to the number of its row, starting at 1. */
+/* Appends the encoded rows. */
 static enum kl_rc add_rows(
-    struct kl__sys *r, const struct kl_table *t, struct kl_reader *in, struct kl_map *merged, struct kl_err *err) {
+    struct kl__sys *r, const struct kl_table *t, struct kl_reader *in, struct merging *m, struct kl_err *err) {
     const struct gathered *g = find_table(t->id);
     while (in->ptr < in->end && !r->failed) {
         struct kl_slice key = kl_slice(in->ptr, 0);
@@ -207,18 +233,22 @@ static enum kl_rc add_rows(
             kl__sys_put(r, kl__sys_decode_value(in, &t->cols[i]));
             key.len = i < g->n_keys ? (size_t)(in->ptr - key.ptr) : key.len;
         }
+        uintptr_t error_us = m->has_times ? kl_read_le64(in) : 0;
         KL_TRY(kl__check_read(in, err));
         if (g->n_keys == 0 || r->failed) {
             continue;
         }
-        uintptr_t first = (uintptr_t)kl_map_get(merged, key);
+        uintptr_t first = (uintptr_t)kl_map_get(&m->numbers, key);
         if (first == 0) {
-            kl_map_put(merged, key, (void *)(uintptr_t)r->n);
+            kl_map_put(&m->numbers, key, (void *)(uintptr_t)r->n);
+            kl_map_put(&m->error_us, key, (void *)(error_us + 1));
             continue;
         }
         r->n--;
-        if (t->id == KL_SYS_CONNECTORS) {
-            merge_connector(t, &r->vals[(first - 1) * r->width], &r->vals[r->n * r->width]);
+        bool is_newer = error_us >= (uintptr_t)kl_map_get(&m->error_us, key);
+        if (t->id == KL_SYS_CONNECTORS &&
+            merge_connector(t, &r->vals[(first - 1) * r->width], &r->vals[r->n * r->width], is_newer)) {
+            kl_map_put(&m->error_us, key, (void *)(error_us + 1));
         }
         for (const char *const *name = g->sums; *name != NULL; name++) {
             size_t i = column_of(t, *name);
@@ -230,7 +260,7 @@ static enum kl_rc add_rows(
 
 /* Replaces the rows of `r` with those of all groups. Returns KL_E_WRONG_GROUP if their shard maps differ. */
 static enum kl_rc gather_once(
-    struct kl__sys *r, const struct kl_table *t, struct kl_slice request, struct kl_err *err) {
+    struct kl__sys *r, const struct kl_table *t, struct kl_slice request, bool has_times, struct kl_err *err) {
     struct kl_engine *e = r->engine;
     const uint64_t version = map_version(e);
     bool is_private =
@@ -238,7 +268,7 @@ static enum kl_rc gather_once(
     bool is_partial = find_table(t->id)->is_partial;
     const uint16_t home = kl__group_of_user(e, r->session->user);
     struct kl_buf response = {0};
-    struct kl_map merged = {0};
+    struct merging merged = {.has_times = has_times};
     enum kl_rc rc = kl_deadline_check(r->until, err);
     r->n = 0;
     for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX && rc == KL_OK && !r->failed; group++) {
@@ -252,7 +282,7 @@ static enum kl_rc gather_once(
         }
         const struct kl__group_request q = {.group = group, .name = "gather/", .body = request};
         kl_buf_clear(&response);
-        rc = group == kl__own_group(e) ? put_own_rows(*r, t->id, &response, err)
+        rc = group == kl__own_group(e) ? put_own_rows(*r, t->id, has_times, &response, err)
                                        : kl__request_from_group(e, &q, &response, err);
         if (is_optional && rc == KL_E_CLUSTER_UNAVAILABLE) {
             kl__sys_warn_partial(r, t, group);
@@ -268,7 +298,8 @@ static enum kl_rc gather_once(
             rc = kl_read_le64(&in) == version || is_partial ? add_rows(r, t, &in, &merged, err) : KL_E_WRONG_GROUP;
         }
     }
-    kl_map_deinit(&merged);
+    kl_map_deinit(&merged.numbers);
+    kl_map_deinit(&merged.error_us);
     kl_buf_deinit(&response);
     return rc;
 }
@@ -286,10 +317,14 @@ enum kl_rc kl__sys_gather(struct kl__sys *r, const struct kl_table *t, struct kl
     for (size_t i = 0; i < n_users; i++) {
         kl_buf_lstr(&request, r->users.list[i]);
     }
+    bool has_times = t->id == KL_SYS_CONNECTORS && kl_format() >= KL_FORMAT_0_2;
+    if (has_times) {
+        kl_buf_u8(&request, 1);
+    }
 
     int64_t since_ms = 0;
     enum kl_rc rc = KL_OK;
-    while (rc == KL_OK && (rc = gather_once(r, t, kl_buf_view(&request), err)) == KL_E_WRONG_GROUP) {
+    while (rc == KL_OK && (rc = gather_once(r, t, kl_buf_view(&request), has_times, err)) == KL_E_WRONG_GROUP) {
         rc = kl__wait_for_move(r->engine, &since_ms, err);
     }
     kl_buf_deinit(&request);

@@ -61,9 +61,13 @@ struct kl_connector_status {
     int64_t retrying_us; /* time since which deliveries are being retried, or 0 */
     uint64_t lag;        /* backlog of an incoming connector */
     int64_t position_ms; /* timestamp of the message at its position */
+    int64_t error_us;    /* time at which `error` last occurred; 0 in data format 26 */
     char error[KL_CONNECTOR_ERROR_BYTES];
 };
 
+/* Reads a connector's status, which is zero if it has no valid record. */
+enum kl_rc kl_connector__status_get(
+    struct kl_kv *store, const char *name, struct kl_connector_status *ret, struct kl_err *err);
 /* Returns the namespace in a qualified name. */
 struct kl_slice kl_connector_namespace(struct kl_slice name);
 /* Writes the name of the connector's consumer group to `buffer`, and returns it. */

@@ -23,10 +23,7 @@ struct kl_connectors {
     struct kl_pool *cleanup;
 };
 
-/* Reads a connector's status, which is zero if it has no valid record. */
-enum kl_rc kl_connector__status_get(
-    struct kl_kv *store, const char *name, struct kl_connector_status *ret, struct kl_err *err);
-/* Sets status->error, replacing the bytes that are not printable ASCII. */
+/* Sets status->error and its time, replacing the bytes that are not printable ASCII. */
 void kl_connector__copy_error(struct kl_connector_status *status, const char *error);
 /* Finds the connector's kind, or returns KL_E_UNSUPPORTED. */
 enum kl_rc kl_connector__find_kind(

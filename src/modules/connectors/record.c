@@ -4,11 +4,13 @@
  *               | s kind | s address | s error | v options, each: s name | u8 sealed | s value
  *               | if incoming: u8 direction | s target | s position | s skip position
  *   status      u8 format (1) | v done | v given up | v lost | v time of loss | v retrying since | s error
- *               | if incoming: v lag | v time of the position
+ *               | if incoming, or since format 27: v lag | v time of the position
+ *               | since format 27: v time of the error
  *
  * The position is part of the definition, so that a backup has the position that matches its rows.
  *
  * Integers are little-endian, `v` is a varint, and `s` is a string with a varint length. */
+#include "base/format.h"
 #include "modules/connectors/internal.h"
 
 #include <stdio.h>
@@ -212,6 +214,7 @@ enum kl_rc kl_connectors_each(
 /* ---- status ---- */
 
 void kl_connector__copy_error(struct kl_connector_status *status, const char *error) {
+    status->error_us = kl_clock_wall_us();
     snprintf(status->error, sizeof(status->error), "%s", error);
     for (char *c = status->error; *c != '\0'; c++) {
         if (*c < ' ' || *c > '~') {
@@ -244,6 +247,9 @@ enum kl_rc kl_connector__status_get(
     if (r.ptr != r.end) {
         status.lag = kl_read_varint(&r);
         status.position_ms = (int64_t)kl_read_varint(&r);
+    }
+    if (r.ptr != r.end) {
+        status.error_us = (int64_t)kl_read_varint(&r);
     }
     if (!r.failed && format == FORMAT) {
         *ret = status;
@@ -320,9 +326,13 @@ enum kl_rc kl_connector_commit_apply(
     /* The reason why an incoming connector stopped may quote a value, so only the definition stores it. */
     bool has_stopped = stored.direction != KL_CONNECTOR_OUTGOING && commit->state != KL_CONNECTOR_RUNNING;
     kl_buf_lstr(&record, kl_slice_str(has_stopped ? "" : status->error));
-    if (stored.direction != KL_CONNECTOR_OUTGOING) {
+    bool has_error_time = kl_format() >= KL_FORMAT_0_2;
+    if (stored.direction != KL_CONNECTOR_OUTGOING || has_error_time) {
         kl_buf_varint(&record, status->lag);
         kl_buf_varint(&record, (uint64_t)status->position_ms);
+    }
+    if (has_error_time) {
+        kl_buf_varint(&record, (uint64_t)status->error_us);
     }
     put_record(batch, KL_META_CONNECTOR_STATUS, stored.name, &record);
     return KL_OK;

@@ -45,9 +45,9 @@ void kl_connector__wake(struct kl_connectors *all) {
 }
 
 void kl_connector__set_error(struct kl_connector__run *run, const char *error) {
-    if (run->pending.state == KL_CONNECTOR_RUNNING && strcmp(run->pending.status.error, error) != 0) {
+    if (run->pending.state == KL_CONNECTOR_RUNNING) {
+        run->is_dirty |= strcmp(run->pending.status.error, error) != 0;
         kl_connector__copy_error(&run->pending.status, error);
-        run->is_dirty = true;
     }
 }
 

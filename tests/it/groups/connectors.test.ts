@@ -61,6 +61,21 @@ test('both groups deliver, and share the state of the connector', async (t) => {
   receiver.assertOrdered(2, 1);
 });
 
+test('last_error is the newest error of any group', async (t) => {
+  const receiver = await createHook(t, 'newest');
+  let done = 0;
+  for (const [user, status] of [
+    [bob, 502],
+    [ann, 503],
+    [bob, 502],
+  ] as const) {
+    let attempts = 0;
+    receiver.respond = () => (attempts++ === 0 ? status : 200);
+    await user.ok(`INSERT INTO newest.t VALUES (${++done}, 0)`);
+    await untilConnector(root, 'newest.hook', { done, state: 'running', last_error: new RegExp(String(status)) });
+  }
+});
+
 test('a connector on an existing topic starts and ends in both groups', async (t) => {
   await createHook(t, 'b');
   await write('b.t', 0);
