@@ -28,8 +28,12 @@ const documents = [
 const TESTED_ELSEWHERE =
   /^docs\/(start\/tutorial|operating\/(cluster-|scale-out)|reference\/sdk-|guides\/(encryption|testing)\.)/;
 
-// These pages extend the template team-chat.
-const ON_TEAM_CHAT = /^docs\/guides\/(chat-recipes|threads)\.md$/;
+// These pages use the tables of a file that the reader has run before.
+const SCHEMAS: Record<string, string> = {
+  'docs/guides/chat-recipes.md': 'examples/team-chat/migrations/0001_start.sql',
+  'docs/guides/threads.md': 'examples/team-chat/migrations/0001_start.sql',
+  'docs/guides/copilotkit.md': 'sdk/ai/threads.sql',
+};
 
 const fenced = (path: string, kinds: string) =>
   [
@@ -65,8 +69,8 @@ describe('documentation examples', { concurrency: false }, () => {
       test(`${path} (${texts.length})`, async () => {
         const server = await Server.start({ config: path.endsWith('from-supabase.md') ? supabaseConfig : {} });
         try {
-          if (ON_TEAM_CHAT.test(path)) {
-            await server.root().all(readFileSync(join(root, 'examples/team-chat/migrations/0001_start.sql'), 'utf8'));
+          if (path in SCHEMAS) {
+            await server.root().all(readFileSync(join(root, SCHEMAS[path]), 'utf8'));
           }
           for (const text of texts) {
             const reply = isRequest(text)
