@@ -680,7 +680,7 @@ static enum kl_rc warn_of_text_ids(struct kl__ddl *d, struct kl_err *err) {
 }
 
 /* Replaces the sequence of the serial column c, which has just lost its default, with a standalone sequence that the
- * column owns. It has the same name, options, privileges and next value. The table's lock stops the old counter. */
+ * column owns. It has the same name, options, privileges and position. The table's lock stops the old counter. */
 static enum kl_rc keep_sequence(
     struct kl__ddl *d, const struct kl_table *t, const struct kl_column *c, struct kl_err *err) {
     if (!kl__may_block_others(&d->run->request->session)) {
@@ -695,6 +695,7 @@ static enum kl_rc keep_sequence(
     const struct kl__counter_ref counter = {.table = t, .column = c, .scope = kl_table_scope(t, KL_SLICE_NONE, 1)};
     bool is_taken;
     KL_TRY(kl__counter_get(d->run->engine, &counter, kl__writer_current(), &s->first, &is_taken, err));
+    const int64_t last_value = s->first;
     if (is_taken && (__builtin_add_overflow(s->first, s->step, &s->first) || s->first > kl_sequence_max(s, c->type))) {
         kl__ddl_add_notice(d, "the column's sequence is also dropped, because it has no values left");
         return KL_OK;
@@ -713,7 +714,20 @@ static enum kl_rc keep_sequence(
         def.granted[i] = t->privileges.granted[i] & KL_SEQUENCE_PRIVILEGES;
     }
     uint32_t id;
-    return kl_cat_create_table(d->catalog, &def, kl__ddl_now_us(d->run->engine), &id, err);
+    KL_TRY(kl_cat_create_table(d->catalog, &def, kl__ddl_now_us(d->run->engine), &id, err));
+    if (!is_taken) {
+        return KL_OK;
+    }
+
+    /* The transaction or the request stores the counter. Until then, `first` yields the same next value. */
+    const struct kl_table *sequence = kl_cat_table_by_id(kl_catalog_draft(d->catalog), id);
+    const struct kl__counter_ref kept = {.table = sequence, .column = &sequence->cols[0], .scope = counter.scope};
+    struct kl__held_counters *held = &d->run->counters;
+    if (d->ws != NULL) {
+        KL_TRY(kl__workspace_open(d->ws, kl_cat_table_by_id(kl__workspace_cat(d->ws), t->id), KL_SLICE_NONE, err));
+        held = &kl__writer_current()->counters;
+    }
+    return kl__counter_set(d->run->engine, &kept, NULL, held, last_value, true, err);
 }
 
 /* Applies the operation to the draft catalog, updates dependent key entries, and writes the

@@ -92,6 +92,20 @@ static enum kl_rc find_last(
     return KL_E_EXEC;
 }
 
+/* Implements currval(). A sequence that was detached from its serial column inherits that column's last value. */
+static enum kl_rc find_current(const struct kl__run *r, const struct kl_cat *cat, const struct kl__counter_ref *ref,
+    int64_t *ret, struct kl_err *err) {
+    struct kl_table *owner = NULL;
+    const struct kl_column *column =
+        kl_table_is_sequence(ref->table) ? kl_cat_sequence_owner(cat, ref->table, &owner) : NULL;
+    enum kl_rc rc = find_last(r->ctx.last_ids, ref, ret, err);
+    if (rc == KL_OK || column == NULL || column->def.kind == KL_DEFAULT_SEQUENCE) {
+        return rc;
+    }
+    kl_err_clear(err);
+    return find_last(r->ctx.last_ids, &(struct kl__counter_ref){.table = owner, .column = column}, ret, err);
+}
+
 /* Checks that the session may change a table's sequence counters. A caller who is subject to policies may not, because
  * that could exhaust or repeat the IDs of all users. */
 static enum kl_rc may_change_counter(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
@@ -290,7 +304,7 @@ static enum kl_rc call(struct kl__run *r, struct kl_cat *cat, struct kl_sequence
         return read_state(r, &ref, c, err);
     }
     if (c->op == KL_CURRVAL) {
-        return find_last(r->ctx.last_ids, &ref, &c->value, err);
+        return find_current(r, cat, &ref, &c->value, err);
     }
     KL_TRY(check_rules(cat, c, t, err));
     return change_counter(r, cat, t, &ref, c, err);

@@ -257,6 +257,30 @@ test('a serial sequence keeps its name when its table or column is renamed', asy
   await db.ok('ALTER SEQUENCE t_id_seq RENAME TO o_id_seq');
 });
 
+test('a sequence keeps its position and currval() when the default of its serial column is dropped', async () => {
+  const db = server.root();
+  await db.ok('CREATE NAMESPACE owned_by');
+  const state = (t: string) => db.rows(`SELECT last_value::int, is_called FROM owned_by.${t}_id_seq`);
+  for (const [t, begin, end] of [
+    ['alone', '', ''],
+    ['together', 'BEGIN;', 'COMMIT;'],
+  ]) {
+    await db.ok(`CREATE SHARED TABLE owned_by.${t} (id SERIAL, n INT)`);
+    const reply = await db.sql(`${begin} INSERT INTO owned_by.${t} (n) VALUES (1), (2);
+      ALTER TABLE owned_by.${t} ALTER id DROP DEFAULT; ${end} SELECT currval('owned_by.${t}_id_seq')::int`);
+    assert.deepEqual(reply.error ?? reply.results.at(-1)!.rows, [[2]]);
+    assert.deepEqual(await state(t), [[2, true]]);
+  }
+  await db.all('CREATE SHARED TABLE owned_by.unused (id SERIAL); ALTER TABLE owned_by.unused ALTER id DROP DEFAULT');
+  await server.restart();
+  assert.deepEqual(
+    [await state('alone'), await state('together'), await state('unused')],
+    [[[2, true]], [[2, true]], [[1, false]]],
+  );
+  assert.equal(await db.value("SELECT nextval('owned_by.alone_id_seq')::int"), 3);
+  await db.ok('DROP NAMESPACE owned_by CASCADE');
+});
+
 test('nextval() repeats no value while the default of its serial column is dropped', async () => {
   const db = server.root();
   await db.ok('CREATE NAMESPACE detach');
