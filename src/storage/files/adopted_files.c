@@ -91,6 +91,11 @@ static bool provides(const struct kl_engine *e, const struct kl_storage *s, cons
     return kl__storage_is_external(e, s) && strcmp(kl__storage_base(e, s), x->location) == 0;
 }
 
+bool kl__inherited_is_owned(const struct kl_engine *e, const struct kl_storage *s, const struct kl__inherited *x) {
+    bool may_change = x->origin.state == KL__ORIGIN_SELF || kl__origin_is_gone(&x->origin);
+    return x->kind == KL__INHERITED_STORAGE && may_change && provides(e, s, x);
+}
+
 const struct kl_storage *kl__inherited_storage(
     const struct kl_engine *e, const struct kl_cat *cat, const struct kl__inherited *x) {
     for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
@@ -108,7 +113,7 @@ enum kl_rc kl__erase_adopted_files(struct kl_engine *e, const struct kl_storage 
     for (const struct kl__inherited *x = h.all; names->count > 0 && x < h.all + h.n; x++) {
         /* In a former layout, records name all files except for exports. */
         bool is_former = x->origin.state == KL__ORIGIN_SELF;
-        if (x->kind != KL__INHERITED_STORAGE || !(is_former || kl__origin_is_gone(&x->origin)) || !provides(e, s, x)) {
+        if (!kl__inherited_is_owned(e, s, x)) {
             continue;
         }
         struct kl__open_storage *o;

@@ -11,6 +11,8 @@
 
 /* Returns true if a path relative to a partition's directory is that of a segment, a manifest or an upload. */
 bool kl__is_partition_file(const char *path);
+/* Returns true if x is a former or adopted location in the storage, whose files this database may delete. */
+bool kl__inherited_is_owned(const struct kl_engine *e, const struct kl_storage *s, const struct kl__inherited *x);
 /* Returns a storage of the catalog that has the inherited location, or NULL. */
 const struct kl_storage *kl__inherited_storage(
     const struct kl_engine *e, const struct kl_cat *cat, const struct kl__inherited *x);

@@ -3,7 +3,9 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { readFileSync, rmSync } from 'node:fs';
+import { readFileSync, renameSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { masterKey } from '../lib/encryption.js';
 import type { TestContext } from 'node:test';
 import { awaitJob, flush } from '../lib/cold.js';
 import { filesWith, uploadOk } from '../lib/files.js';
@@ -60,8 +62,8 @@ function assertOnlyIn(cluster: Sharded, marker: string, expected: Server[]): voi
 }
 
 /** Starts groups with these tags. The first group has none, and placement `eu` has four of the eight shards. */
-async function start(t: TestContext, tags: string[], storage = '') {
-  const cluster = await startEightShards(CONFIG);
+async function start(t: TestContext, tags: string[], storage = '', config = {}) {
+  const cluster = await startEightShards({ ...CONFIG, ...config });
   t.after(() => stopGroups(cluster));
   const [[zero]] = cluster.groups;
   const root = zero.root();
@@ -245,6 +247,30 @@ test('the errors of jobs reveal no values to group 0 or to a log', { tier: 'long
 
   assertOnlyIn(cluster, marker, [nodes[1]]);
   nodes.forEach((node) => assert.ok(!node.log().includes(marker)));
+});
+
+test("exports still expire in the storage after a restore of another database's backup", {
+  tier: 'slow',
+}, async (t) => {
+  const [storage, backups] = [makeTempDir(), makeTempDir()];
+  const config = { 'encryption.master_key': masterKey('1') };
+  const { zero, root, nodes } = await start(t, ['eu'], storage, config);
+  const other = await Server.start();
+  t.after(() => other.stop());
+  for (const name of ['acme:ann', 'acme:bob']) {
+    const user = through(nodes[1], await zero.createUser(name));
+    await awaitJob(root, /UE-\w+/.exec(await user.message('EXPORT USER DATA'))![0]);
+  }
+  await other.createUser('guest');
+  await completes(other.root(), `BACKUP USER 'guest' TO '${backups}/guest'`);
+  await completes(root, `RESTORE USER 'guest' FROM '${backups}/guest'`);
+
+  const exports = () => filesWith(storage, (_, path) => path.endsWith('.zip'));
+  const [old, recent] = exports();
+  renameSync(join(storage, old), join(storage, old.replace(/\/\d{8}-/, '/20200101-')));
+  // A rotation runs the sweep, which otherwise takes ten minutes. The restore's own encryption job must end first.
+  await soon(() => completes(root, 'ALTER ENCRYPTION ROTATE'));
+  assert.deepEqual(exports(), [recent]);
 });
 
 test('a rebalance, a drain and a removal keep rows, files and exports within the tag', { tier: 'long' }, async (t) => {

@@ -2,11 +2,13 @@
  * object exports/<directory>/<name> is a copy of the file with that path in the export directory. Only a group with the
  * placement's tag downloads it. All functions block. */
 #include "modules/users/export/files.h"
+#include "storage/files/adopted_files.h"
 #include "storage/files/origins.h"
 #include "storage/files/storages.h"
 #include "storage/rpc/peers.h"
 #include "storage/writer/shard_map.h"
 
+#include <stdio.h>
 #include <unistd.h>
 
 #define TIMEOUT_MS 60000 /* limits the operations that have no job */
@@ -118,6 +120,11 @@ static enum kl_rc sweep_object(void *ctx, const struct kl_object_store_item *ite
                : KL_OK;
 }
 
+static enum kl_rc sweep_directory(struct remote *r, struct kl_err *err) {
+    kl_autofree char *prefix = kl_xprintf("%s" KL__EXPORTS, r->own);
+    return list_objects(r, prefix, sweep_object, err);
+}
+
 enum kl_rc kl__exports_sweep_objects(struct kl_engine *e, struct kl_err *err) {
     const struct kl__raft_group own = kl__raft_group(e, kl__own_group(e));
     const struct kl_tag_placement *p = kl_tag_map_find(kl_tag_map(), kl_slice_str(own.tag));
@@ -126,6 +133,18 @@ enum kl_rc kl__exports_sweep_objects(struct kl_engine *e, struct kl_err *err) {
     }
     scoped_remote r = new_remote(e, KL_SLICE_NONE);
     KL_TRY(open_remote(&r, p->storage_id.ptr, err));
-    kl_autofree char *prefix = kl_xprintf("%s" KL__EXPORTS, r.own);
-    return list_objects(&r, prefix, sweep_object, err);
+    KL_TRY(sweep_directory(&r, err));
+
+    /* A restore leaves the earlier exports in this database's former directories, or in those of its origin. */
+    kl__auto_inheritance h;
+    KL_TRY(kl__inheritance_read(e, &h, err));
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    const struct kl_storage *storage = kl_cat_storage(cat, p->storage_id);
+    for (const struct kl__inherited *x = h.all; storage != NULL && x < h.all + h.n; x++) {
+        if (kl__inherited_is_owned(e, storage, x)) {
+            snprintf(r.own, sizeof(r.own), "%s", x->name);
+            KL_TRY(sweep_directory(&r, err));
+        }
+    }
+    return KL_OK;
 }
