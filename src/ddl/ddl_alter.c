@@ -19,6 +19,7 @@
 #include "sql/bind/table_expressions.h"
 #include "sql/command/show_create.h"
 #include "sql/plan/dismiss_backfill.h"
+#include "storage/scan/corrupt_rows.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
 #include "storage/writer/sequence.h"
@@ -200,7 +201,7 @@ static enum kl_rc visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
         rc = p->check_row(p, &v, err);
     }
     if (rc == KL_E_CORRUPT) {
-        kl_fail(err, rc, "a row of table \"%s\" is corrupt", p->table->qualified.ptr);
+        kl__scan_corrupt(p->table, seq, err);
     }
     kl_arena_rewind(&p->arena, mark);
     return rc;

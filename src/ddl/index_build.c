@@ -22,6 +22,7 @@
 #include "sql/lex/redact_error.h"
 #include "storage/index/text.h"
 #include "storage/index/vector.h"
+#include "storage/scan/corrupt_rows.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
 #include "storage/writer/shard_map.h"
@@ -265,7 +266,7 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     }
     kl_arena_reset(&b->arena);
     if (kl_table_open_row(b->t, bytes, seq, &view) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "row %lld of table %s cannot be read", (long long)seq, b->t->qualified.ptr);
+        return kl__scan_corrupt(b->t, seq, err);
     }
     KL_TRY(kl__index_entry_of(&in, b->ix, &view, &entry, err));
     if (!entry.exists) {

@@ -7,6 +7,7 @@
 #include "request/groups/cross_shard.h"
 #include "request/txn/stages.h"
 #include "sql/exec/trigger_depth.h"
+#include "storage/scan/corrupt_rows.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/locks/locks.h"
 #include "txn/dml/foreign_keys.h"
@@ -191,7 +192,7 @@ static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq,
     struct kl_key key;
     enum kl_cf cf;
     if (kl_table_open_row(t, bytes, seq, &view) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, t->qualified.ptr);
+        return kl__scan_corrupt(t, seq, err);
     }
     KL_TRY(decode_row(l, &view, &row, err));
     KL_TRY(kl__row_lock_key(t, &l->scope, &view.head, row, &r->writer->pk, &cf, &key, err));

@@ -23,6 +23,7 @@
 #include "storage/files/storages.h"
 #include "storage/jobs/jobs.h"
 #include "storage/rpc/group_requests.h"
+#include "storage/scan/corrupt_rows.h"
 #include "storage/writer/closed_tables.h"
 #include "storage/writer/locks/locks.h"
 #include "storage/writer/timers.h"
@@ -59,6 +60,7 @@
 #define REPAIRED_US (60 * MINUTE_US)      /* how long a repair of the store is reported */
 #define REJECTED_US (60 * MINUTE_US)      /* how long the rejections of an unlisted statement count */
 #define LOG_DROPPED_MS 600000             /* how long dropped log lines are reported */
+#define CORRUPT_ROW_US (60 * MINUTE_US)   /* how long a row that could not be decoded is reported */
 #define DISK_LOW_PERCENT 10
 #define RECENT_ERRORS_SQL "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20"
 #define RECORDS_BYTES ((size_t)64 << 20)
@@ -77,6 +79,9 @@ static const struct {
         "when you delete raft/" KL_RAFT_REPAIRED_FILE " in the data directory."},
     [KL_PROBLEM_FILE_CORRUPT] = {"file_corrupt", true,
         "Put an intact copy of the file in its place, or restore its table from a backup. See "
+        "docs/operating/corruption.md."},
+    [KL_PROBLEM_ROW_CORRUPT] = {"row_corrupt", true,
+        "Run kalamdb-server --check to find all such rows, and restore their tables from a backup. See "
         "docs/operating/corruption.md."},
     [KL_PROBLEM_DISK_FULL] = {"disk_full", true, "Free some disk space. Writes then resume automatically."},
     [KL_PROBLEM_DISK_LOW] = {"disk_low", false, "Free some disk space, or archive tables to another storage."},
@@ -289,6 +294,22 @@ static void check_repair(struct checker *l) {
     }
 }
 
+/* Reports a row that a statement or job has recently failed to decode, unless its table has been replaced since. */
+static void check_corrupt_row(struct checker *l) {
+    const struct kl__corrupt_row row = kl__last_corrupt_row();
+    if (row.found_us == 0 || l->now_us - row.found_us > CORRUPT_ROW_US) {
+        return;
+    }
+    kl_auto_cat *cat = kl_catalog_acquire(l->engine->options.catalog);
+    const struct kl_table *t = kl_cat_table_by_id(cat, row.table);
+    if (t != NULL) {
+        kl_buf_printf(&l->message, "Row %lld of table %s cannot be decoded", (long long)row.seq, t->qualified.ptr);
+        kl_buf_puts(&l->page, "logs");
+        kl_buf_puts(&l->sql, RECENT_ERRORS_SQL);
+        report(l, KL_PROBLEM_ROW_CORRUPT, t->qualified, row.found_us);
+    }
+}
+
 /* Reports the corruption that this server has found in its store, and in archived and uploaded files. */
 static void check_corruption(struct checker *l) {
     const struct kl_kv_corruption *found = kl_kv_corruption(l->engine->options.store);
@@ -302,6 +323,7 @@ static void check_corruption(struct checker *l) {
         check_repair(l);
     }
     kl__corrupt_files_each(l->engine, report_corrupt_file, l);
+    check_corrupt_row(l);
 }
 
 /* Reports the destinations of the log that are blocked, or that have recently dropped lines. */

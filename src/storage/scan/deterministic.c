@@ -16,7 +16,7 @@ bool kl__scan_is_deterministic(const struct kl_scan *scan) {
 
 static enum kl_rc get_column(const struct kl__row_source *s, unsigned col, struct kl_val *ret, struct kl_err *err) {
     enum kl_rc rc = kl_table_get(s->table, &s->view, col, &s->policy_state->arena, ret);
-    return rc == KL_OK ? KL_OK : kl__scan_corrupt(s->table, s->view.head.seq, err);
+    return rc == KL_OK ? KL_OK : kl__scan_unreadable(s->table, s->view.head.seq, rc, err);
 }
 
 /* ---- predicate ranges ---- */

@@ -1,4 +1,5 @@
 /* Row decoding that all sources over stored rows share, and simple sources over values in memory. */
+#include "base/fault.h"
 #include "storage/scan/deterministic.h"
 #include "storage/scan/scan_internal.h"
 #include "types/row_batch.h"
@@ -29,10 +30,6 @@ enum kl_rc kl__fill_slots(const struct kl_table *t, const struct kl_row_view *v,
         }
     }
     return KL_OK;
-}
-
-enum kl_rc kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, t->qualified.ptr);
 }
 
 enum kl_rc kl__scan_no_memory(struct kl_err *err) {
@@ -91,8 +88,9 @@ static enum kl_rc test_policy_filter(struct kl__row_source *s, struct kl_err *er
     }
     for (const struct kl_policy_filter *g = s->policy_filter; g != NULL; g = g->next) {
         for (size_t i = 0; i < g->n_cols; i++) {
-            if (kl_table_get(s->table, &s->view, (unsigned)g->cols[i], arena, &row[g->cols[i]]) != KL_OK) {
-                return kl__scan_corrupt(s->table, s->view.head.seq, err);
+            enum kl_rc rc = kl_table_get(s->table, &s->view, (unsigned)g->cols[i], arena, &row[g->cols[i]]);
+            if (rc != KL_OK) {
+                return kl__scan_unreadable(s->table, s->view.head.seq, rc, err);
             }
         }
     }
@@ -127,7 +125,7 @@ enum kl_rc kl__row_source_decode(struct kl__row_source *s, struct kl_slice bytes
     s->bytes_left -= bytes.len;
     enum kl_rc rc = s->n_slots > 0 || s->policy_filter != NULL ? kl_table_open_row(s->table, bytes, seq, &s->view)
                                                                : kl_row_head(bytes, seq, &s->view.head);
-    if (rc != KL_OK) {
+    if (rc != KL_OK || kl_fault("scan.decode")) {
         return kl__scan_corrupt(s->table, seq, err);
     }
     if (s->view.head.tombstone && !tombstones) {

@@ -3,6 +3,7 @@
 #define KL_STORAGE_SCAN_SCAN_INTERNAL_H
 
 #include "parquet/row_copy.h"
+#include "storage/scan/corrupt_rows.h"
 #include "storage/scan/policy_state.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/writer.h"
@@ -40,8 +41,6 @@ enum kl_rc kl__row_source_fill(
 /* Returns true if the scan must read the row itself, because a key or index entry does not provide everything it
  * needs. */
 bool kl__scan_needs_row(const struct kl_scan *scan);
-/* Sets `err` to report that the row with this _seq is corrupt, and returns KL_E_CORRUPT. */
-enum kl_rc kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err);
 /* Sets `err` to report that the query exceeds its memory limit, and returns KL_E_TOO_LARGE. */
 enum kl_rc kl__scan_no_memory(struct kl_err *err);
 

@@ -1,5 +1,6 @@
 /* Visits the live rows of all partitions of a table; see walk_rows.h. */
 #include "storage/scan/walk_rows.h"
+#include "storage/scan/corrupt_rows.h"
 #include "storage/scan/projection.h"
 
 static struct kl__partition partition_of(const struct kl__row_walk *rows) {
@@ -31,7 +32,7 @@ static enum kl_rc visit_hot_row(struct kl__walk *walk, struct kl_err *err) {
         KL_TRY(enter_partition(rows, err));
     }
     if (kl_row_head(bytes, seq, &head) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "a row of table \"%s\" is corrupt", rows->table->qualified.ptr);
+        return kl__scan_corrupt(rows->table, seq, err);
     }
     return head.tombstone || seq <= rows->watermark ? KL_OK : rows->visit(rows->ctx, bytes, seq, err);
 }

@@ -16,6 +16,7 @@
 #include "storage/cache/separate_rows.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
+#include "storage/scan/corrupt_rows.h"
 #include "storage/scan/tiers.h"
 #include "topic_log/topic_log.h"
 #include "txn/dml/erasure_hooks.h"
@@ -251,8 +252,7 @@ enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq) {
 enum kl_rc kl__dml_open_row(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_row_view *view, struct kl_val *row) {
     if (kl_table_open_row(d->table, bytes, seq, view) != KL_OK) {
-        return kl_fail(
-            d->err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, d->table->qualified.ptr);
+        return kl__scan_corrupt(d->table, seq, d->err);
     }
     for (size_t i = 0; i < d->table->n_cols; i++) {
         KL_TRY(kl_table_get(d->table, view, (unsigned)i, &d->writer->scratch, &row[i]));

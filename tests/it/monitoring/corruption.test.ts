@@ -124,3 +124,17 @@ for (const isEncrypted of [false, true]) {
     });
   });
 }
+
+test('a row that cannot be decoded is a problem until its table is replaced', async (t) => {
+  const server = await Server.start({ env: { KALAMDB_FAULT: 'scan.decode:1' } });
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.all('CREATE SHARED TABLE notes (id INT PRIMARY KEY, body TEXT); INSERT INTO notes VALUES (1, NULL)');
+  assert.deepEqual(await criticalProblems(server), []);
+  await root.fail5xx('SELECT body FROM notes ORDER BY id', /row \d+ of table "default.notes" is corrupt/);
+  assert.deepEqual(await root.rows("SELECT problem, subject FROM system.problems WHERE severity = 'critical'"), [
+    ['row_corrupt', 'default.notes'],
+  ]);
+  await root.ok('DROP TABLE notes');
+  assert.deepEqual(await criticalProblems(server), []);
+});
