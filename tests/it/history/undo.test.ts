@@ -10,7 +10,7 @@ import type { Client, Reply } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { runQuery } from '../lib/pgpair.js';
 import { eventually } from '../lib/random.js';
-import { Server } from '../lib/server.js';
+import { baselineFormat, Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 import { PASSWORD, Wire } from '../lib/wire.js';
 import { Socket, type Change } from '../lib/ws.js';
@@ -308,6 +308,23 @@ describe('constraints', () => {
       assert.equal(await rows(root, posts), '1 1, 2 1, 3 2');
     });
   }
+
+  test('a change in the format of version 0.1.0 is undone only if its child tables had history', async (t) => {
+    const old = await Server.start(baselineFormat);
+    t.after(() => old.stop());
+    const db = old.root();
+    for (const [name, history] of [
+      ['known', '1 day'],
+      ['unknown', 'off'],
+    ]) {
+      await db.all(`CREATE SHARED TABLE ${name} (id INT PRIMARY KEY) WITH (HISTORY = '1 day');
+        CREATE SHARED TABLE ${name}_items (id INT REFERENCES ${name} ON DELETE CASCADE) WITH (HISTORY = '${history}');
+        INSERT INTO ${name} VALUES (1)`);
+    }
+    assert.deepEqual(await undo(db, await change(db, 'DELETE FROM known WHERE id = 1')), ['1 returned']);
+    const deleted = await change(db, 'DELETE FROM unknown WHERE id = 1');
+    await db.fail(`UNDO ${deleted}`, undefined, /the change has no history of that table/);
+  });
 
   test('UNDO ALL keeps only the changes whose cascades it cannot revert', async () => {
     const lists = await table(undefined, "TYPE = 'USER'");
