@@ -325,7 +325,11 @@ async function releaseFeature(t: TestContext) {
   edit(inbox, 'const goHome', "const Topics = lazy(() => import('./Topics'));\nconst goHome");
   edit(inbox, '  async function create(', '  const [hasTopics, setHasTopics] = useState(false);\n$&');
   edit(inbox, 'title: title.trim()', "$&, subject: 'Travel'");
-  edit(inbox, '<EnableNotifications />', '$&<button onClick={() => setHasTopics(true)}>Topics</button>');
+  edit(
+    inbox,
+    '<EnableNotifications isLive={inbox.isLive} />',
+    '$&<button onClick={() => setHasTopics(true)}>Topics</button>',
+  );
   edit(inbox, '<footer>', '<Suspense>{hasTopics && <Topics />}</Suspense>$&');
   write('backend/rules.md', 'Be brief.');
   edit('backend/main.ts', 'import { createServer }', "import { readFileSync } from 'node:fs';\n$&");
