@@ -45,7 +45,8 @@ const PLAN = `Here is a relaxed plan, with **vegetarian** food on both days.
 - Book the monastery online to skip the line.
 - Wear shoes with a good grip, because the hills are steep.`;
 
-const CODE = 'def area(r):  # $r$ is the radius in meters, and must not be negative\n    return 3.14159 * r ** 2';
+const CODE =
+  'def area(r):  # $r$ is the radius in meters, and must not be negative\n    # ~~~ \\(r\\)\n    return 3.14159 * r ** 2';
 const LESSON = String.raw`With the radius $r$ and \(\pi\):
 
 \[

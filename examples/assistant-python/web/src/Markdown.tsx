@@ -31,7 +31,7 @@ const Formula = onDemand(() => import('./Formula'));
 
 // HTML is not rendered, and neither are images, whose addresses could leak the conversation.
 const OPTIONS: Options = {
-  remarkPlugins: [remarkGfm, [remarkMath, { singleDollarTextMath: false }]],
+  remarkPlugins: [remarkGfm, [remarkMath, { singleDollarTextMath: false }], remarkDelimiters],
   disallowedElements: ['img'],
   components: { a: Link, code: InlineCode, pre: Block },
 };
@@ -43,7 +43,7 @@ export const Markdown = memo(({ text }: { text: string }) => {
   }
   return (
     <Boundary fallback={plain}>
-      <ReactMarkdown {...OPTIONS}>{withDoubleDollars(text)}</ReactMarkdown>
+      <ReactMarkdown {...OPTIONS}>{text}</ReactMarkdown>
     </Boundary>
   );
 });
@@ -57,16 +57,37 @@ class Boundary extends Component<{ fallback: ReactNode; children: ReactNode }> {
   }
 }
 
-const VERBATIM = /```[^]*?(?:```|$)|~~~[^]*?(?:~~~|$)|`[^`\n]+`|\$\$[^]*?\$\$|\\[\\$]/;
+const ESCAPE = /\\[\\$]/;
 // As in Pandoc, "$5 and $6" is not a formula, because a space precedes the second sign, or a digit follows it.
 const FORMULA = /\\\[([^]+?)\\\]|\\\((.+?)\\\)|(?<![\w/=])\$(?!\s)([^$`\n]+)(?<!\s)\$(?!\w)/;
 
 /** Converts the delimiters \[…\], \(…\) and $…$, which models also use for formulas. */
 const withDoubleDollars = (text: string) =>
-  text.replace(new RegExp(`${VERBATIM.source}|${FORMULA.source}`, 'g'), (match, block, inline, short) => {
+  text.replace(new RegExp(`${ESCAPE.source}|${FORMULA.source}`, 'g'), (match, block, inline, short) => {
     const formula = block ?? inline ?? short;
     return formula === undefined ? match : `$$${formula}$$`;
   });
+
+type Tree = { type: string; children?: Tree[]; position: Record<'start' | 'end', { offset: number }> };
+const verbatimNodes = (node: Tree): Tree[] =>
+  /code|math/i.test(node.type) ? [node] : (node.children ?? []).flatMap(verbatimNodes);
+
+/** Applies that conversion outside code and formulas, which only the parser can find reliably. */
+function remarkDelimiters(this: unknown) {
+  const processor = this as { parser(text: string): Tree };
+  const parse = processor.parser;
+  processor.parser = (text) => {
+    const tree = parse(text);
+    let [converted, at] = ['', 0];
+    for (const { position } of verbatimNodes(tree)) {
+      converted += withDoubleDollars(text.slice(at, position.start.offset));
+      converted += text.slice(position.start.offset, position.end.offset);
+      at = position.end.offset;
+    }
+    converted += withDoubleDollars(text.slice(at));
+    return converted === text ? tree : parse(converted);
+  };
+}
 
 /** Shows the whole address, which could leak the conversation too. Only that address opens the link. */
 function Link({ href = '', children }: ComponentProps<'a'>) {
