@@ -6,6 +6,7 @@
 #ifndef KL_NET_CORE_INTERNAL_H
 #define KL_NET_CORE_INTERNAL_H
 
+#include "base/limiter.h"
 #include "base/budget_output.h"
 #include "http/request.h"
 #include "http/websocket/websocket.h"

@@ -1,4 +1,4 @@
-/* Components of the server that work without a running server: parsers for peer input, the rate limiter and two caches.
+/* Components of the server that work without a running server: parsers for peer input and two caches.
  * Only tcp_acked.c uses sockets, so they are unit-tested and fuzzed on their own. */
 #ifndef KL_NET_PARTS_H
 #define KL_NET_PARTS_H
@@ -112,23 +112,6 @@ void kl_multipart_deinit(struct kl_multipart *m);
 enum kl_rc kl_multipart_feed(struct kl_multipart *m, struct kl_slice bytes, struct kl_err *err);
 /* Checks, at the end of the input, that the body was complete. */
 enum kl_rc kl_multipart_end(const struct kl_multipart *m, struct kl_err *err);
-
-/* ==== limiter.c: rate limiter per key, such as an address or a user; uses fixed memory and is thread-safe ==== */
-struct kl_limiter;
-struct kl_limiter_options {
-    uint32_t per_sec; /* allowed events per second and key; 0 means no limit */
-    size_t keys;      /* number of keys tracked at a time; 0 means 4096 */
-};
-
-/* Creates a rate limiter. The caller frees it with kl_limiter_free. */
-struct kl_limiter *kl_limiter_new(const struct kl_limiter_options *o);
-void kl_limiter_free(struct kl_limiter *l); /* Frees the limiter. Accepts NULL. */
-/* Counts one event for `key`. Returns false if the key has exceeded its rate; a retry after one second can succeed. */
-bool kl_limiter_take(struct kl_limiter *l, struct kl_slice key, int64_t now_ns);
-/* Counts `n` further events for an accepted request that turns out to be large. This delays the key's next events. */
-void kl_limiter_charge(struct kl_limiter *l, struct kl_slice key, uint32_t n, int64_t now_ns);
-/* Returns true if kl_limiter_take would now fail. Counts no event. */
-bool kl_limiter_is_exhausted(struct kl_limiter *l, struct kl_slice key, int64_t now_ns);
 
 /* ==== schema_cache.c: cache of JSON column descriptions; belongs to one event loop ==== */
 struct kl_schema_cache;

@@ -5,7 +5,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "net/parts/parts.h"
+#include "base/limiter.h"
 
 #include <stdio.h>
 

@@ -4,7 +4,7 @@
  * Keys are stored as 64-bit hashes with a random seed, in a four-way set-associative table that evicts the least
  * recently used entry, so memory is fixed. A peer that can use arbitrary addresses can evict other keys, which only
  * gives those keys a full bucket. The sets share 16 locks. */
-#include "net/parts/parts.h"
+#include "base/limiter.h"
 
 #include <pthread.h>
 #include <stdlib.h>
