@@ -1,7 +1,7 @@
 // Measures costs that must not grow with the number of shards or sessions, and those of allowed statements and the
 // Supabase API.
 //
-//   make bench NAME=overheads [ARGS='shards sessions listed supabase realtime']
+//   make bench NAME=overheads [ARGS='shards sessions listed supabase realtime broadcasts']
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
@@ -10,6 +10,8 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { Client } from '../../tests/it/lib/http.js';
+import { chatConfig, createChat, createMember, enter } from '../../tests/it/lib/private_channels.js';
+import { sleep } from '../../tests/it/lib/random.js';
 import { becomes, openSocket } from '../../tests/it/lib/realtime.js';
 import { build, makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { publishableKey, supabaseConfig } from '../../tests/it/lib/supabase.js';
@@ -20,6 +22,7 @@ const CLIENTS = 64;
 const INSERTS = 500; // for each client in one round
 const SESSIONS = 8000;
 const SUBSCRIBERS = 1000;
+const MEMBERS = 10;
 const CHANGES = 20; // in one round
 
 async function run(program: string, options: Record<string, string | number>): Promise<void> {
@@ -200,7 +203,41 @@ async function realtime(): Promise<void> {
   await server.stop();
 }
 
-const parts: Record<string, () => Promise<void>> = { shards, sessions, listed, supabase, realtime };
+async function broadcasts(): Promise<void> {
+  const server = await Server.start({ binary: releaseBinary, config: chatConfig });
+  await createChat(server);
+  await server.root().all(`CREATE TABLE watched (id INT PRIMARY KEY, room TEXT, version INT DEFAULT 0);
+    CREATE POLICY joined ON watched USING (room IN (SELECT room FROM members));
+    ALTER POLICY everyone ON posts USING (room IN (SELECT room FROM members))`);
+
+  let [received, ids] = [0, 0];
+  let onComplete = () => {};
+  const members = await Promise.all(Array.from({ length: MEMBERS }, () => createMember(server, 'room')));
+  for (const member of members) {
+    const { socket } = await enter(server, member, 'room');
+    await socket.subscribe(member.token, 'watched', 'changes');
+    await socket.find('event', 'system');
+    socket.ws.removeAllListeners('message').on('message', () => ++received % MEMBERS === 0 && onComplete());
+  }
+
+  // Each change waits for its recipients, so that no work is shared between changes.
+  const cpuUs = (table: string) => async () => {
+    const before = server.threadCpuNs();
+    for (let i = 0; i < INSERTS; i++, await sleep(1)) {
+      const delivered = new Promise<void>((resolve) => (onComplete = resolve));
+      await members[i % MEMBERS].ok(`INSERT INTO ${table} (id, room) VALUES ($1, 'room')`, [ids++]);
+      await delivered;
+    }
+    return (server.threadCpuNs() - before) / 1000 / INSERTS;
+  };
+  await compare(`CPU time per change with ${MEMBERS} members (target: 1.5)`, {
+    postgres_changes: cpuUs('watched'),
+    "a trigger's broadcast": cpuUs('posts'),
+  });
+  await server.stop();
+}
+
+const parts: Record<string, () => Promise<void>> = { shards, sessions, listed, supabase, realtime, broadcasts };
 for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys(parts)) {
   assert.ok(name in parts, `the parts are ${Object.keys(parts).join(', ')}`);
   await parts[name]();

@@ -24,9 +24,16 @@ const documents = [
   'docs/guides/scale-chat.md#store-each-room-in-its-own-account',
   'docs/guides/scale-chat.md#give-each-member-a-private-copy',
   'docs/guides/push-notifications.md',
-  ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase', 'documents', 'encrypted-columns'].map(
-    (name) => `docs/guides/${name}.md`,
-  ),
+  ...[
+    'memory',
+    'group-chat',
+    'pagination',
+    'accounts',
+    'from-supabase',
+    'private-channels',
+    'documents',
+    'encrypted-columns',
+  ].map((name) => `docs/guides/${name}.md`),
 ];
 const RECIPES = 'docs/guides/chat-recipes.md';
 const teamChat = readFileSync(join(root, 'examples/team-chat/migrations/0001_start.sql'), 'utf8');

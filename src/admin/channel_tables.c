@@ -1,9 +1,14 @@
-/* Creates the STREAM tables that carry the broadcasts and presences of Supabase's channels
- * (net/supabase/realtime_write.c), if the Supabase API is enabled.
+/* Creates the tables of Supabase's channels, if the Supabase API is enabled.
  *
- * They are ordinary tables in the namespace dba. The leader creates them when it starts, and checks periodically on the
- * background thread that they exist, because a restore or an administrator can drop them. */
+ * The STREAM tables in the namespace dba carry broadcasts and presences (net/supabase/realtime_write.c). The leader
+ * creates them when it starts, and checks periodically on the background thread that they exist, because a restore or
+ * an administrator can drop them.
+ *
+ * realtime.messages only has the policies of private channels. It is created along with them, but its absence alone
+ * does not trigger the periodic check, because a dump drops and creates it. */
+#include "catalog/channel_tables.h"
 #include "auth/supabase.h"
+#include "base/format.h"
 #include "ddl/change.h"
 #include "sql/sql.h"
 #include "storage/writer/module.h"
@@ -12,46 +17,74 @@
 #define TARGET "dba"
 #define ENSURE_MS 5000
 
-static const char *const channel_tables[] = {
-    "CREATE TABLE dba.realtime_broadcasts (channel TEXT, topic TEXT, payload TEXT) "
-    "WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 10)",
-    "CREATE TABLE dba.realtime_presences (channel TEXT PRIMARY KEY, topic TEXT, key TEXT, payload TEXT) "
-    "WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 30, MAX_BUFFER = 100000)",
+#define PRESENCES                                                                                                      \
+    "(channel TEXT PRIMARY KEY, topic TEXT, key TEXT, payload TEXT) "                                                  \
+    "WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 30, MAX_BUFFER = 100000)"
+
+static const struct channel_table {
+    const char *ns, *name;
+    unsigned format; /* a server of an earlier format would not protect private channels */
+    const char *definition;
+} channel_tables[] = {
+    {"dba", "realtime_broadcasts", KL_FORMAT_BASELINE,
+        "(channel TEXT, topic TEXT, payload TEXT) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 10)"},
+    {"dba", "realtime_presences", KL_FORMAT_BASELINE, PRESENCES},
+    {"dba", "realtime_private_presences", KL_FORMAT_0_2, PRESENCES},
+    {KL_REALTIME_NAMESPACE, "messages", KL_FORMAT_0_2,
+        "(topic TEXT, extension TEXT, payload JSONB, event TEXT, private BOOLEAN, updated_at TIMESTAMP, "
+        "inserted_at TIMESTAMP, id UUID, CONSTRAINT use_realtime_send_instead_of_insert CHECK (false)) "
+        "WITH (TYPE = 'SHARED')"},
 };
 
-/* Creates the missing tables. Runs on the writer thread that commits catalog changes. */
-static enum kl_rc create_channel_tables(struct kl__ddl_change *c, struct kl_err *err) {
+static bool is_missing(const struct kl_cat *cat, const struct channel_table *t) {
+    return t->format <= kl_format() && kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name)) == NULL;
+}
+
+/* Creates a table and its namespace. Returns KL_E_EXISTS if an object has that name. */
+static enum kl_rc create_table(struct kl__ddl_change *c, const struct channel_table *t, struct kl_err *err) {
     struct kl_catalog *catalog = c->engine->options.catalog;
-    struct kl_session session = {.user = KL_S("root"),
+    const bool is_internal = strcmp(t->ns, "dba") == 0;
+    enum kl_rc rc =
+        is_internal ? KL_OK : kl_cat_create_namespace(catalog, kl_slice_str(t->ns), kl_clock_wall_us(), err);
+    KL_TRY(rc == KL_E_EXISTS ? KL_OK : rc);
+
+    const struct kl_session session = {.user = KL_S("root"),
         .actor = KL_S("root"),
         .role = KL_ROLE_SYSTEM,
         .actor_role = KL_ROLE_SYSTEM,
         .ns = KL_S("dba")};
-    for (size_t i = 0; i < KL_LEN(channel_tables); i++) {
-        struct kl_bound b;
-        struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(catalog), .session = &session};
-        enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(channel_tables[i]), NULL, 0, c->ctx, &b, err);
-        kl_cat_release(ctx.cat);
-        KL_TRY(rc);
+    const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)kl_catalog_draft(catalog), .session = &session};
+    kl_autofree char *sql = kl_xprintf("CREATE TABLE %s.%s %s", t->ns, t->name, t->definition);
+    struct kl_bound b;
+    KL_TRY(kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, c->ctx, &b, err));
 
-        uint32_t id;
-        struct kl_table_def def = *b.plan->create;
-        def.options.deleted_retention_hours = c->engine->options.deleted_retention_hours;
-        rc = kl_cat_create_table(catalog, &def, kl_clock_wall_us(), &id, err);
-        kl_bound_release(&b);
-        if (rc != KL_OK && rc != KL_E_EXISTS) { /* an existing table with that name is left unchanged */
-            return rc;
-        }
+    uint32_t id;
+    struct kl_table_def def = *b.plan->create;
+    def.options.deleted_retention_hours = c->engine->options.deleted_retention_hours;
+    def.options.row_security = is_internal ? KL_ROW_SECURITY_UNSET : KL_ROW_SECURITY_ENABLED;
+    rc = kl_cat_create_table(catalog, &def, kl_clock_wall_us(), &id, err);
+    kl_bound_release(&b);
+    return rc;
+}
+
+/* Creates the missing tables. Runs on the writer thread that commits catalog changes. */
+static enum kl_rc create_channel_tables(struct kl__ddl_change *c, struct kl_err *err) {
+    kl_auto_cat *cat = kl_catalog_acquire(c->engine->options.catalog);
+    for (size_t i = 0; i < KL_LEN(channel_tables); i++) {
+        enum kl_rc rc = is_missing(cat, &channel_tables[i]) ? create_table(c, &channel_tables[i], err) : KL_OK;
+        KL_TRY(rc == KL_E_EXISTS ? KL_OK : rc);
     }
     kl_err_clear(err);
     return KL_OK;
 }
 
-/* Creates the tables for channels if the Supabase API lacks them, as it may after a restore. A failure only warns. */
-static void ensure_channel_tables(struct kl_engine *e) {
+/* Creates the missing tables if one of them is in the namespace `ns`. A failure only warns. */
+static void ensure_tables(struct kl_engine *e, const char *ns) {
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
-    bool exist = kl_cat_table(cat, KL_S("dba"), KL_S("realtime_broadcasts")) != NULL &&
-                 kl_cat_table(cat, KL_S("dba"), KL_S("realtime_presences")) != NULL;
+    bool exist = true;
+    for (size_t i = 0; i < KL_LEN(channel_tables); i++) {
+        exist &= strcmp(channel_tables[i].ns, ns) != 0 || !is_missing(cat, &channel_tables[i]);
+    }
     kl_cat_release(cat);
     if (exist || e->stopping || kl_tokens_supabase_url(e->options.tokens) == NULL || !kl__owns_global_data(e)) {
         return;
@@ -66,8 +99,11 @@ static void ensure_channel_tables(struct kl_engine *e) {
     }
 }
 
+static void ensure_channel_tables(struct kl_engine *e) { ensure_tables(e, "dba"); }
+
 static enum kl_rc resume(struct kl_engine *e, struct kl_err *err) {
     ensure_channel_tables(e);
+    ensure_tables(e, KL_REALTIME_NAMESPACE);
     return KL_OK;
 }
 

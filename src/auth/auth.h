@@ -104,6 +104,7 @@ struct kl_session {
     struct kl_settings *settings;
     uint64_t path_version;            /* the version of `settings` when `ns` was chosen; see kl_session_has_new_path */
     const struct kl_clauses *clauses; /* the SET clauses of the innermost function that has any, or NULL */
+    struct kl_slice channel_topic;    /* the result of realtime.topic(); empty outside the policies of channels */
 };
 
 /* Returns the number of the session's namespace for temporary tables, or 0 if it has none or is resolving names in a

@@ -78,6 +78,7 @@ void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct 
     }
     r->sequences.call = kl__sequence_call;
     r->sequences.notify = kl__notify;
+    r->sequences.broadcast = kl__broadcast;
     r->sequences.check_role = kl__check_role;
 
     if (kl__needs_read_barrier(r)) {

@@ -551,7 +551,7 @@ static void free_loop(struct kl_net__loop *l) {
     free(l->planner);
     kl_map_deinit(&l->consumers);
     kl_map_deinit(&l->stream_reads);
-    kl_map_deinit(&l->rooms);
+    kl_map_deinit(&l->relays);
     kl_net__request_free_idle(l);
     kl_session_cache_free(l->sessions);
     kl_schema_cache_free(l->schemas);

@@ -395,6 +395,9 @@ enum kl_rc kl__topic_in_transaction(
  * evaluated. Returns KL_E_NEEDS_POOL on a writer thread, so that the statement runs again in a workspace. */
 enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *s, struct kl_slice channel,
     struct kl_slice payload, struct kl_err *err);
+/* Implements kl_sequence_calls.broadcast in the same way. */
+enum kl_rc kl__broadcast(
+    struct kl_sequence_calls *calls, const struct kl_session *s, const struct kl_broadcast *b, struct kl_err *err);
 /* Returns true if a query, or the query inside a write, calls pg_notify(), which requires a transaction. */
 bool kl__statement_notifies(const struct kl__stmt *s);
 

@@ -396,7 +396,7 @@ enum kl_rc kl__topic_in_transaction(
     return KL_OK;
 }
 
-/* ---- pg_notify() ---- */
+/* ---- pg_notify() and broadcasts ---- */
 
 bool kl__statement_notifies(const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan, *query = kl_plan_is_dml(p) ? p->write->query : p;
@@ -413,17 +413,33 @@ static struct kl_topic *topic_of_channel(const struct kl_cat *cat, const struct 
     return kl_cat_topic(cat, kl_cat_resolve_namespace(cat, ns), kl_slice_from(name, ns.len + 1));
 }
 
+/* Sets *ret to the private writer of the transaction in which a function is called. */
+static enum kl_rc find_transaction(struct kl__run *r, const char *action, struct kl__writer **ret, struct kl_err *err) {
+    *ret = r->writer != NULL ? r->writer : kl__writer_current();
+    if (*ret == NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "%s cannot be called in this statement", action);
+    }
+    return (*ret)->kind == KL__PRIVATE ? KL_OK : KL_E_NEEDS_POOL;
+}
+
+enum kl_rc kl__broadcast(
+    struct kl_sequence_calls *calls, const struct kl_session *s, const struct kl_broadcast *b, struct kl_err *err) {
+    struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
+    struct kl__writer *w;
+    KL_TRY(kl_agent_require_scope(s, KL_AGENT_WRITE_SHARED, "a broadcast, which other users can receive,", err));
+    KL_TRY(find_transaction(r, "realtime.send()", &w, err));
+    if (kl__broadcast_must_wait(r->engine, s)) {
+        KL_TRY(kl__run_may_wait(r) ? kl__broadcast_wait(r->engine, s, &r->ctx.until, err) : KL_E_NEEDS_POOL);
+    }
+    return kl__broadcast_add(w, s, b, err);
+}
+
 enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *s, struct kl_slice channel,
     struct kl_slice payload, struct kl_err *err) {
     struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
-    struct kl__writer *w = r->writer != NULL ? r->writer : kl__writer_current();
+    struct kl__writer *w;
     KL_TRY(kl_agent_require_scope(s, KL_AGENT_WRITE, "pg_notify()", err));
-    if (w == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "pg_notify() cannot be called in this statement");
-    }
-    if (w->kind != KL__PRIVATE) {
-        return KL_E_NEEDS_POOL;
-    }
+    KL_TRY(find_transaction(r, "pg_notify()", &w, err));
 
     struct kl_topic *topic = topic_of_channel(w->cat, s, channel);
     if (topic == NULL) {

@@ -544,6 +544,7 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
         .cors = cors_of(s),
         .supabase = {.enabled = c->supabase_enabled,
             .public_access = c->supabase_public_access,
+            .public_channels = c->supabase_public_channels,
             .user_sql = c->supabase_user_sql,
             .self_deletion = c->supabase_self_deletion,
             .url = c->supabase_url,

@@ -125,9 +125,7 @@ static bool is_set(struct kl_slice json, const char *name) {
     return !is_absent(value) && kl_json_kind(value) != KL_JSON_FALSE;
 }
 
-enum kl_rc kl_phoenix_check_public(struct kl_slice json, struct kl_err *err) {
-    return is_set(json, "private") ? kl_fail(err, KL_E_UNSUPPORTED, "private channels are not supported") : KL_OK;
-}
+bool kl_phoenix_is_private(struct kl_slice json) { return is_set(json, "private"); }
 
 static unsigned operations_of(struct kl_slice event) {
     static const char *const names[] = {
@@ -178,12 +176,12 @@ enum kl_rc kl_phoenix_read_config(
     struct kl_slice json, struct kl_arena *arena, struct kl_phoenix_config *ret, struct kl_err *err) {
     const struct kl_slice broadcast = kl_json_member(json, KL_S("broadcast"));
     const struct kl_slice presence = kl_json_member(json, KL_S("presence"));
-    KL_TRY(kl_phoenix_check_public(json, err));
     if (is_set(broadcast, "replay") || is_set(broadcast, "replication_ready")) {
         return kl_fail(err, KL_E_UNSUPPORTED, "the options replay and replication_ready are not supported");
     }
     *ret = (struct kl_phoenix_config){.receives_own = is_set(broadcast, "self"),
         .wants_ack = is_set(broadcast, "ack"),
+        .is_private = kl_phoenix_is_private(json),
         .has_presence =
             !is_absent(presence) && kl_json_kind(kl_json_member(presence, KL_S("enabled"))) != KL_JSON_FALSE};
     if (!read_name(kl_json_member(presence, KL_S("key")), arena, &ret->presence_key)) {

@@ -35,8 +35,8 @@ void kl_phoenix_end(enum kl_phoenix_version version, struct kl_buf *out);
 /* Appends a whole message. */
 void kl_phoenix_encode(enum kl_phoenix_version version, const struct kl_phoenix_message *m, struct kl_buf *out);
 
-/* Fails if the member `private` of a configuration or of a broadcast is set. */
-enum kl_rc kl_phoenix_check_public(struct kl_slice json, struct kl_err *err);
+/* Returns true if the member `private` of a configuration or of a broadcast is set. */
+bool kl_phoenix_is_private(struct kl_slice json);
 /* Fails unless the payload of a `broadcast` message names an event and is small enough. */
 enum kl_rc kl_phoenix_check_broadcast(struct kl_slice payload, struct kl_err *err);
 
@@ -51,7 +51,7 @@ struct kl_phoenix_config {
     struct kl_phoenix_binding *bindings;
     size_t n_bindings;
     bool receives_own, wants_ack; /* the options self and ack of broadcasts */
-    bool has_presence;
+    bool is_private, has_presence;
     struct kl_slice presence_key; /* may be empty */
 };
 /* Parses valid JSON, which may be absent, and rejects unsupported features. *ret borrows from it and from the arena. */

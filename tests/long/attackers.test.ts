@@ -78,6 +78,13 @@ async function deploy(t: TestContext, isSupabase: boolean) {
     const { session } = await authOk(server, 'signup', { email: `u${i}@example.org`, password: 'Long-Enough-7!' });
     users.push(clientOf(server, session!));
   }
+  if (isSupabase) {
+    await server.root().all(`
+      CREATE POLICY topics ON realtime.messages TO authenticated
+        USING (realtime.topic() = 'open' OR auth.uid() = '${users.at(-1)!.user}');
+      CREATE FUNCTION shout(topic TEXT) RETURNS void LANGUAGE plpgsql AS $$
+        BEGIN PERFORM realtime.send('{}', 'forged', topic) FROM generate_series(1, 200); END $$`);
+  }
   const sharers: Caller[] = [];
   for (const [i, user] of users.splice(0, 4).entries()) {
     await uploadOk(user, "INSERT INTO files VALUES (1, FILE('a'))", { a: Buffer.alloc(8 << 20) });
@@ -112,11 +119,25 @@ async function subscribe(target: Target, caller: Caller): Promise<WebSocket> {
   return ws;
 }
 
+/** Joins a private topic of the caller alone, and one to which every account may send. */
+async function joinPrivately(target: Target, caller: Caller): Promise<WebSocket> {
+  const ws = await open(target, caller);
+  const config = { private: true, broadcast: { self: true } };
+  for (const topic of ['honest', 'open']) {
+    ws.send(phoenix(topic, 'phx_join', { access_token: caller.token, config }));
+    await receive(ws, 'phx_reply');
+  }
+  return ws;
+}
+
 async function run(t: TestContext, isSupabase: boolean): Promise<void> {
   const { server, users, sharers } = await deploy(t, isSupabase);
   const target = { url: server.url, isSupabase };
   const honest = { address: '198.51.100.1', token: users.pop()!.token };
   const ws = await subscribe(target, honest);
+  const privateWs = isSupabase ? await joinPrivately(target, honest) : undefined;
+  let forgeries = 0;
+  privateWs?.on('message', (data: Buffer) => (forgeries += Number(/realtime:honest.*"(forged|e)"/.test(`${data}`))));
   const { admin } = connect(server, secretKey).auth;
   const callers = Array.from({ length: 24 }, (_, i) => ({ address: `203.0.113.${i + 1}`, token: users[i]?.token }));
   const env = { ...process.env, KL_IT_ATTACKERS: JSON.stringify({ target, callers: [...callers, ...sharers] }) };
@@ -158,6 +179,11 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
       ws.send(phoenix('honest', 'broadcast', { event: `event ${i}.` }));
       measure('broadcast', receive(ws, `event ${i}.`));
     }
+    privateWs?.send(phoenix('honest', 'broadcast', { event: `secret ${i}.`, payload: SECRET }));
+    privateWs?.send(phoenix('open', 'broadcast', { event: `open ${i}.` }));
+    for (const topic of privateWs === undefined ? [] : ['secret', 'open']) {
+      measure('private broadcast', receive(privateWs!, `${topic} ${i}.`));
+    }
     const update = isSupabase
       ? dataOf<unknown>(admin.updateUserById(users[i % 20].user, { app_metadata: { i } }))
       : server.root().ok(`UPDATE auth.users SET raw_app_meta_data = '{"i": ${i}}' WHERE id = '${users[i % 20].user}'`);
@@ -168,6 +194,7 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
   const [counts] = await once(attackers, 'message');
   attackers.kill('SIGKILL');
   ws.terminate();
+  privateWs?.terminate();
 
   t.diagnostic(`load average ${loadavg()[0].toFixed(1)}; attackers: ${JSON.stringify(counts)}`);
   const slow = Object.entries(latencies).filter(([name, ms]) => {
@@ -176,7 +203,7 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     return p99 >= P99_MS;
   });
   assert.deepEqual(failures.slice(0, 10), [], `${failures.length} failures: ${failures.slice(0, 10).join('\n')}`);
-  assert.equal(counts.leaks, undefined);
+  assert.deepEqual([counts.leaks, forgeries], [undefined, 0]);
 
   // The attacks must have reached the server's expensive paths, instead of being rejected as invalid.
   const success = isSupabase ? 201 : 200;
@@ -188,7 +215,8 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     'filters and renewals: subscribed': 10,
     [`messages: ${success}`]: 1000,
     [`large writes: ${success}`]: 20,
-    ...(isSupabase && { broadcasts: 100, floods: 100 }),
+    ...(isSupabase && { broadcasts: 100, floods: 100, 'private trespasses': 100, 'private floods': 100 }),
+    ...(isSupabase && { 'floods from SQL: 204': 50, 'floods from SQL: 429': 50, 'forged broadcasts: 403': 50 }),
     'unread results: stalled': 50,
     ...(!isSupabase && { 'compressed results: stalled': 50 }),
     'downloads: stalled': 100,

@@ -1,6 +1,7 @@
 /* The module's descriptor and threads, and the dispatch of other groups' calls (calls.c). */
 #include "cluster/sharding/pages.h"
 #include "cluster/sharding/tasks_internal.h"
+#include "storage/rpc/group_notifications.h"
 #include "storage/rpc/routing.h"
 #include "storage/scan/scan_users.h"
 #include "storage/writer/module.h"
@@ -184,6 +185,8 @@ static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
                              KL__ON_ALL_NODES, KL__BACKGROUND_THREAD});
         kl__timer_add(e, (struct kl__timer_spec){
                              "abandoned locks", expire_abandoned, POLL_MS, POLL_MS, KL__ON_ALL_NODES, KL__OWN_THREAD});
+        kl__timer_add(e, (struct kl__timer_spec){"missed notifications", kl__notify_groups_of_gaps, POLL_MS, POLL_MS,
+                             KL__ON_ALL_NODES, KL__TIMER_THREAD});
     }
     return KL_OK;
 }

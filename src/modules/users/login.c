@@ -7,6 +7,7 @@
 #include "auth/directory.h"
 #include "catalog/account_table.h"
 #include "catalog/bucket_tables.h"
+#include "catalog/channel_tables.h"
 #include "crypto/hmac.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
@@ -423,7 +424,7 @@ bool kl_engine_is_in_use(struct kl_engine *e) {
     for (size_t i = 0; !is_used && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         is_used = t->type != KL_TABLE_SYSTEM && strcmp(t->ns, "dba") != 0 && !kl_table_has_accounts(t) &&
-                  !kl_cat_is_bucket_table(cat, t);
+                  !kl_cat_is_bucket_table(cat, t) && !kl_table_is_channel_messages(t);
     }
     kl_cat_release(cat);
     return is_used;

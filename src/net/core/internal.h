@@ -6,8 +6,8 @@
 #ifndef KL_NET_CORE_INTERNAL_H
 #define KL_NET_CORE_INTERNAL_H
 
-#include "base/limiter.h"
 #include "base/budget_output.h"
+#include "base/limiter.h"
 #include "http/request.h"
 #include "http/websocket/websocket.h"
 #include "messages/messages.h"
@@ -196,7 +196,7 @@ struct kl_net__loop {
     struct kl_net__planner *planner;       /* subscriptions that wait to be planned (ws_planning.c) */
     struct kl_map consumers;               /* maps a WebSocket to its first topic consumer (ws_consume.c) */
     struct kl_map stream_reads;            /* maps a WebSocket to its reads of streams (durable_reads.c) */
-    struct kl_map rooms;                   /* maps a topic to its Realtime channels (realtime_room.c) */
+    struct kl_map relays;                  /* the relays of Realtime channels (realtime_room.c) */
     size_t outbox_bytes;                   /* queued writes of those channels (realtime_outbox.c) */
     struct kl_map proxies;                 /* maps a WebSocket to its connection to another group (ws_proxy.c) */
     uv_timer_t watch;                      /* timer that detects disconnected and stalled clients (waiting.c) */

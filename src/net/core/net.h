@@ -27,7 +27,7 @@ struct kl_net_postgres {
 };
 /* The settings of the API for Supabase's clients (net/supabase/). */
 struct kl_net_supabase {
-    bool enabled, public_access, user_sql, self_deletion;
+    bool enabled, public_access, public_channels, user_sql, self_deletion;
     const char *url;                             /* an origin, or empty */
     struct kl_slice publishable_key, secret_key; /* the secret key may be empty */
     const char *const *schemas, *const *redirect_urls;

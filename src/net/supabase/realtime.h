@@ -4,6 +4,7 @@
  *       channel       one join, with its own login and its own live query client
  *         binding     one element of `postgres_changes`, with an observer (live/observer.h)
  *         outbox      its broadcasts and its presence, until they have been written
+ *         permit      for a private channel, the caller's rights, and the messages that wait for their confirmation
  *     room            the channels of one topic, to which it delivers those of all nodes
  *
  * Limits apply to a *payer*, which is a user, the secret key, or the address of a visitor without a login.
@@ -16,6 +17,7 @@
 #include "live/observer.h"
 #include "net/supabase/supabase.h"
 #include "net/ws/ws.h"
+#include "sql/exec/channel_call.h"
 #include "supabase/phoenix.h"
 
 #include <inttypes.h>
@@ -23,6 +25,7 @@
 #define KL_NET__REALTIME_ARENA_BYTES ((size_t)4 << 20) /* memory for handling one message */
 #define KL_NET__HANDOVER_MS 2000 /* time for replacing the subscriptions of a channel whose caller has changed */
 #define KL_NET__CONFIRMED "is_confirmed" /* marks a join that the server repeats for a channel that awaited its token */
+#define KL_NET__PRIVATE_ONLY "permission denied: channels must be private, because supabase.public_channels is off"
 #define KL_NET__ANON_DENIED "permission denied for the role anon; log in, or set supabase.public_access"
 
 /* Upper bounds of the bytes that each sender has in a socket's output queue. Empty while that queue is empty. */
@@ -41,6 +44,7 @@ struct kl_net__socket {
     bool has_ended_channels, has_new_callers;
     bool owes_presence_state; /* a channel needs that message once the client has read its output */
     bool is_routed;           /* a user's token has chosen the Raft group that serves the connection */
+    int64_t missed_ms;        /* time at which a channel last failed because it had missed broadcasts, or 0 */
     char *unresolved;         /* the message whose token waits for its identity provider, or NULL; owned */
 };
 
@@ -48,6 +52,13 @@ struct kl_net__socket {
 struct kl_net__caller {
     struct kl_net__login *login; /* owned; NULL for a key */
     enum kl_net__api_key key;
+};
+
+enum kl_net__message_kind {
+    KL_NET__LOSSY_BROADCAST,     /* from a client of a public channel; a recipient can miss it silently */
+    KL_NET__COMMITTED_BROADCAST, /* from a transaction; a recipient that misses it must join again */
+    KL_NET__PRESENCE_DIFF,
+    KL_NET__PRESENCE_STATE,
 };
 
 /* A part of one of a payer's counters on this node. A zeroed one is empty. */
@@ -84,6 +95,11 @@ struct kl_net__channel {
     /* time until which subscriptions of an earlier caller may deliver changes; 0 if there are none */
     int64_t handover_until_ms;
 
+    bool is_private;
+    struct kl_net__permit *permit; /* owned; NULL unless it is private */
+    char *token;                   /* with a permit: the token for its writes, or empty for the socket's key; owned */
+    int64_t joined_ns;             /* it receives no broadcast that has reached its room earlier */
+
     char id[33];        /* 128 random bits in hexadecimal */
     char *presence_key; /* owned; if it is empty, the id is used */
     struct kl_net__room *room;
@@ -93,6 +109,11 @@ struct kl_net__channel {
     struct kl_net__planning state_job; /* sends presence_state */
     uint64_t state_version;            /* the latest change of a presence that this state included */
 };
+
+/* Returns the channel's topic without its prefix. */
+static inline struct kl_slice kl_net__channel_name(const struct kl_net__channel *c) {
+    return kl_slice_from(kl_slice_str(c->topic), KL_PHOENIX_TOPIC_PREFIX.len);
+}
 
 /* ==== realtime_limits.c ==== */
 /* Returns the user, the role and the claims of a caller, which are borrowed. */
@@ -142,9 +163,28 @@ void kl_net__channel_replace_caller(struct kl_net__channel *c, struct kl_net__ca
 bool kl_net__channel_check(struct kl_net__channel *c);
 /* Sends an encoded message if the channel is joined and its login is valid. Fails the channel of a slow client. */
 void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *message);
-/* Sends a broadcast or a presence in the same manner, but only returns false if the memory is lacking. The
- * caller must have checked the queue with kl_net__socket_reserve or kl_net__socket_accepts. */
-bool kl_net__channel_offer(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload);
+/* Records that the channel has not received a message. It then gets the presences again, or must join again. */
+void kl_net__channel_miss(struct kl_net__channel *c, enum kl_net__message_kind kind);
+/* Sends a broadcast or presences that the caller may receive, or else calls kl_net__channel_miss. For all but a
+ * committed broadcast, the caller must have checked the queue with kl_net__socket_reserve or kl_net__socket_accepts. */
+void kl_net__channel_send_admitted(
+    struct kl_net__channel *c, enum kl_net__message_kind kind, uint64_t sender, struct kl_slice payload);
+
+/* ==== realtime_permit.c ==== */
+/* Creates the permit of a channel that has a caller. It allows nothing before its first result. */
+struct kl_net__permit *kl_net__permit_new(const struct kl_net__channel *c);
+void kl_net__permit_free(struct kl_net__permit *p); /* Frees a permit and its messages. Accepts NULL. */
+/* Returns true if the caller has a right. A public channel, whose permit is NULL, has all rights. */
+bool kl_net__permit_allows(const struct kl_net__permit *p, enum kl_channel_access right);
+/* Holds all messages until kl_net__permit_subscribe has completed. Call it when the channel gets a new client. */
+void kl_net__permit_suspend(struct kl_net__permit *p);
+/* Subscribes with c->client, and counts the result in c->n_unacknowledged. */
+void kl_net__permit_subscribe(struct kl_net__channel *c);
+/* Handles a message of a live query client of the channel. Returns false if it is an error, or is for a binding. */
+bool kl_net__permit_read(struct kl_net__channel *c, const struct kl_live_client *from, struct kl_slice json);
+/* Copies a message, and later passes it to kl_net__channel_send_admitted. Returns false if the memory is lacking. */
+bool kl_net__permit_hold(
+    struct kl_net__channel *c, enum kl_net__message_kind kind, uint64_t sender, struct kl_slice payload);
 
 /* ==== realtime_room.c ==== */
 /* Sets c->room. Unless that room is ready, it later calls `on_ready` or fails the channel. */
@@ -164,7 +204,14 @@ void kl_net__room_leave(struct kl_net__channel *c); /* Removes the channel from 
 #define KL_NET__SENDER_LEN 16
 /* The body for this path: kind u8 | user | `channel` | topic | payload | presence key, each with a length prefix. */
 #define KL_NET__REALTIME_WRITE_PATH "/realtime/v1/write"
-enum kl_net__realtime_write { KL_NET__BROADCAST, KL_NET__TRACK, KL_NET__UNTRACK };
+enum kl_net__realtime_write {
+    KL_NET__BROADCAST,
+    KL_NET__TRACK,
+    KL_NET__UNTRACK,
+    KL_NET__PRIVATE_BROADCAST, /* the request for this and the next kind has the caller's key and token */
+    KL_NET__PRIVATE_TRACK,
+    KL_NET__PRIVATE_UNTRACK,
+};
 void kl_net__realtime_write(struct kl_net__request *r);     /* Handles that path, which only an outbox may request. */
 void kl_net__realtime_broadcast(struct kl_net__request *r); /* Handles POST /realtime/v1/api/broadcast. */
 
@@ -176,11 +223,12 @@ void kl_net__outbox_close(struct kl_net__outbox *o);
 
 /* ==== realtime_channel.c ==== */
 /* Adds a channel to the socket, and responds to the join once it receives changes. Takes ownership of the login. */
-void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_net__caller caller);
+void kl_net__channel_join(
+    struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_net__caller caller, struct kl_slice token);
 /* Responds to a join whose client has not sent its user's token yet, and adds a channel that waits for that. */
 void kl_net__channel_await_token(struct kl_net__socket *s, const struct kl_phoenix_message *m);
 /* Replaces the caller without losing a change. Takes ownership of the login. */
-void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller);
+void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller, struct kl_slice token);
 /* Completes the join, or replaces the subscriptions of an earlier caller, unless some have not started yet. */
 void kl_net__channel_advance(struct kl_net__channel *c);
 /* Removes a channel from its socket, and frees it. */

@@ -1,4 +1,5 @@
 /* Joins a Realtime channel, and subscribes to the changes of its bindings in the caller's session. */
+#include "base/format.h"
 #include "base/json.h"
 #include "net/supabase/realtime.h"
 
@@ -124,6 +125,7 @@ static void confirm_join(struct kl_net__channel *c) {
 
 static void complete_join(struct kl_net__channel *c) {
     c->state = KL_NET__CHANNEL_JOINED;
+    c->joined_ns = kl_clock_mono_ns();
     if (!c->is_confirmed) {
         confirm_join(c);
     }
@@ -160,6 +162,10 @@ static void read_responses(struct kl_net__channel *c, struct kl_live_client *cli
     kl_arena_init(&arena, KL_NET__REALTIME_ARENA_BYTES);
     for (struct kl_frame *f; client != NULL && (f = kl_live_client_take(client)) != NULL; kl_frame_unref(f)) {
         const struct kl_slice json = kl_frame_json(f);
+        if (c->permit != NULL && kl_net__permit_read(c, client, json)) {
+            kl_live_client_sent(client, json.len);
+            continue;
+        }
         if (kl_json_has(kl_json_member(json, KL_S("type")), KL_S("subscription_ack"))) {
             c->n_unacknowledged--;
         } else {
@@ -182,11 +188,19 @@ static void on_responses(void *ctx) {
     kl_net__ws_finish_event(&c->socket->base.ws);
 }
 
-/* Implements kl_net__planning.step. Parses the configuration again, so that a waiting channel holds no more memory. */
-static bool plan_binding(struct kl_net__planning *job) {
+static size_t count_subscriptions(const struct kl_net__channel *c) { return c->n_bindings + (c->permit != NULL); }
+
+/* Implements kl_net__planning.step for the bindings, and then the permit. Parses the configuration again, so that a
+ * waiting channel holds no more memory. */
+static bool plan_subscription(struct kl_net__planning *job) {
     struct kl_net__channel *c = KL_CONTAINER_OF(job, struct kl_net__channel, planning);
     size_t i = c->n_planned++;
-    if (c->state != KL_NET__CHANNEL_ENDED && c->bindings[i].observer != NULL) {
+    if (c->state == KL_NET__CHANNEL_ENDED) {
+        return false;
+    }
+    if (i == c->n_bindings) {
+        kl_net__permit_subscribe(c);
+    } else if (c->bindings[i].observer != NULL) {
         struct kl_phoenix_config config;
         struct kl_err err = {0};
         kl_auto_arena arena;
@@ -197,7 +211,7 @@ static bool plan_binding(struct kl_net__planning *job) {
             kl_net__channel_fail(c, err.msg);
         }
     }
-    return c->state != KL_NET__CHANNEL_ENDED && c->n_planned < c->n_bindings;
+    return c->state != KL_NET__CHANNEL_ENDED && c->n_planned < count_subscriptions(c);
 }
 
 static void on_planned(struct kl_net__planning *job) {
@@ -224,9 +238,12 @@ static void subscribe(struct kl_net__channel *c) {
 
     c->n_planned = 0;
     c->planning = (struct kl_net__planning){.caller = kl_net__caller_id(l->net, &session, &c->socket->base.ws.ip),
-        .step = plan_binding,
+        .step = plan_subscription,
         .done = on_planned};
-    if (c->n_bindings > 0 && !kl_net__planning_start(l, &c->planning)) {
+    if (c->permit != NULL) {
+        kl_net__permit_suspend(c->permit);
+    }
+    if (count_subscriptions(c) > 0 && !kl_net__planning_start(l, &c->planning)) {
         c->n_unacknowledged++;
     }
     kl_net__channel_advance(c);
@@ -241,6 +258,10 @@ static enum kl_rc check_join(const struct kl_net__socket *s, struct kl_slice jso
         return kl_fail(err, KL_E_TOO_LARGE, "the channel's configuration exceeds %d bytes", CONFIG_BYTES_MAX);
     }
     KL_TRY(kl_phoenix_read_config(json, arena, ret, err));
+    if (!ret->is_private && !s->base.ws.transport.loop->net->options.supabase.public_channels) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, KL_NET__PRIVATE_ONLY);
+    }
+    KL_TRY(ret->is_private ? kl_format_require(KL_FORMAT_0_2, "a private channel", err) : KL_OK);
 
     uint32_t limit = kl_live_max_per_connection(s->base.ws.transport.loop->net->options.live);
     if (s->n_channels >= CHANNELS_MAX) {
@@ -291,6 +312,7 @@ static struct kl_net__channel *add_channel(struct kl_net__socket *s, const struc
         .bindings = kl_xcalloc(config.n_bindings + 1, sizeof(*c->bindings)),
         .n_bindings = config.n_bindings,
         .presence_key = kl_xprintf("%.*s", KL_FMT(config.presence_key)),
+        .is_private = config.is_private,
         .receives_own = config.receives_own,
         .wants_ack = config.wants_ack,
         .wants_presence = config.has_presence};
@@ -305,7 +327,13 @@ static struct kl_net__channel *add_channel(struct kl_net__socket *s, const struc
     return c;
 }
 
-void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_net__caller caller) {
+static void set_token(struct kl_net__channel *c, struct kl_slice token) {
+    free(c->token);
+    c->token = c->is_private ? kl_xprintf("%.*s", KL_FMT(token)) : NULL;
+}
+
+void kl_net__channel_join(
+    struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_net__caller caller, struct kl_slice token) {
     struct kl_net__channel *c = add_channel(s, m);
     if (c == NULL) {
         free(caller.login);
@@ -313,6 +341,8 @@ void kl_net__channel_join(struct kl_net__socket *s, const struct kl_phoenix_mess
     }
     c->caller = caller;
     c->state = KL_NET__CHANNEL_JOINING;
+    c->permit = c->is_private ? kl_net__permit_new(c) : NULL;
+    set_token(c, token);
     if (admit(c)) {
         kl_net__room_enter(c, kl_net__channel_advance);
         subscribe(c);
@@ -331,7 +361,8 @@ void kl_net__channel_await_token(struct kl_net__socket *s, const struct kl_phoen
     kl_net__channel_fail_later(c, TOKEN_WAIT_MS, KL_NET__ANON_DENIED);
 }
 
-void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller) {
+void kl_net__channel_set_caller(struct kl_net__channel *c, struct kl_net__caller caller, struct kl_slice token) {
+    set_token(c, token);
     kl_net__channel_replace_caller(c, caller);
     if (admit(c)) {
         kl_net__channel_advance(c);
@@ -356,7 +387,9 @@ void kl_net__channel_free(struct kl_net__channel *c) {
         free(c->bindings[i].prefix);
     }
 
+    kl_net__permit_free(c->permit);
     kl_buf_deinit(&c->early_messages);
+    free(c->token);
     free(c->bindings);
     free(c->caller.login);
     free(c->topic);

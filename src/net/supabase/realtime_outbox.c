@@ -36,6 +36,7 @@ struct kl_net__outbox {
     size_t bytes;
     struct kl_net__tunnel tunnel;
     bool has_succeeded; /* the response in the tunnel reports success */
+    bool is_denied;     /* it reports that the policies do not allow the write */
     struct kl_task start;
     struct kl_delayed renewal;
     char *presence;               /* the tracked JSON object, or NULL; owned */
@@ -47,15 +48,21 @@ struct kl_net__outbox {
 
 static bool read_response(struct kl_net__tunnel *t, struct iovec *head, struct iovec *content, bool is_last) {
     struct kl_net__outbox *o = KL_CONTAINER_OF(t, struct kl_net__outbox, tunnel);
-    o->has_succeeded |= kl_slice_starts_with(kl_slice(head->iov_base, head->iov_len), KL_S("HTTP/1.1 202"));
+    const struct kl_slice text = kl_slice(head->iov_base, head->iov_len);
+    o->has_succeeded |= kl_slice_starts_with(text, KL_S("HTTP/1.1 202"));
+    o->is_denied |=
+        kl_slice_starts_with(text, KL_S("HTTP/1.1 401")) || kl_slice_starts_with(text, KL_S("HTTP/1.1 403"));
     return true;
 }
 
-static void respond(struct kl_net__channel *c, const char *ref, bool has_succeeded) {
+static void respond(const struct kl_net__outbox *o, const char *ref) {
+    struct kl_net__channel *c = o->channel;
     struct kl_phoenix_message to = kl_net__channel_join_message(c);
     to.ref = kl_slice_str(ref);
-    if (has_succeeded) {
+    if (o->has_succeeded) {
         kl_net__socket_reply(c->socket, &to, KL_S("{}"));
+    } else if (o->is_denied) {
+        kl_net__socket_reject(c->socket, &to, "permission denied: no policy of realtime.messages allows this message");
     } else {
         kl_net__socket_reject(c->socket, &to, "the message could not be sent; try again");
     }
@@ -69,9 +76,9 @@ static void finish_write(struct kl_net__tunnel *t) {
         struct write *w = STAILQ_FIRST(&o->writes);
         STAILQ_REMOVE_HEAD(&o->writes, link);
         if (o->channel != NULL && w->ref != NULL) {
-            respond(o->channel, w->ref, o->has_succeeded);
+            respond(o, w->ref);
         }
-        o->has_succeeded = false;
+        o->has_succeeded = o->is_denied = false;
         o->bytes -= w->request.len;
         o->loop->outbox_bytes -= w->request.len;
         kl_net__usage_reduce(&w->usage, o->loop, 0);
@@ -113,7 +120,19 @@ static enum kl_rc reserve(const struct kl_net__outbox *o, size_t bytes, struct k
     return KL_OK;
 }
 
-/* Queues a write, after which the client receives a response unless `ref` is empty. Takes ownership of `usage`. */
+/* Appends the headers with which the leader identifies the caller again, and so notices a revocation at once. */
+static void put_credentials(const struct kl_net__channel *c, struct kl_buf *out) {
+    const struct kl_net_options *o = &c->socket->base.ws.transport.loop->net->options;
+    const struct kl_slice key =
+        c->socket->key == KL_NET__SECRET_KEY ? o->supabase.secret_key : o->supabase.publishable_key;
+    kl_buf_printf(out, "apikey: %.*s\r\n", KL_FMT(key));
+    if (c->token[0] != '\0') {
+        kl_buf_printf(out, "authorization: Bearer %.*s\r\n", (int)strcspn(c->token, "\r\n"), c->token);
+    }
+}
+
+/* Queues a write, after which the client receives a response unless `ref` is empty. `kind` is one of the public kinds.
+ * Takes ownership of `usage`. */
 static void enqueue(struct kl_net__outbox *o, enum kl_net__realtime_write kind, struct kl_slice payload,
     struct kl_slice ref, struct kl_net__usage usage) {
     const struct kl_net__channel *c = o->channel;
@@ -123,18 +142,21 @@ static void enqueue(struct kl_net__outbox *o, enum kl_net__realtime_write kind, 
     }
     kl_autofree char *channel = kl_xprintf(KL_NET__SENDER_FORMAT "%s", o->sender, c->id);
     kl_auto_buf body = {0};
-    kl_buf_putc(&body, (char)kind);
+    kl_buf_putc(&body, (char)(c->is_private ? kind + KL_NET__PRIVATE_BROADCAST : kind));
     kl_buf_lstr(&body, kl_net__caller_session(&c->caller).user);
     kl_buf_lstr(&body, kl_slice_str(channel));
-    kl_buf_lstr(&body, kl_slice_from(kl_slice_str(c->topic), KL_PHOENIX_TOPIC_PREFIX.len));
+    kl_buf_lstr(&body, kl_net__channel_name(c));
     kl_buf_lstr(&body, payload);
     kl_buf_lstr(&body, kl_slice_str(c->presence_key[0] != '\0' ? c->presence_key : c->id));
 
     struct write *w = kl_xcalloc(1, sizeof(*w));
     w->usage = usage;
     w->ref = ref.len > 0 ? kl_xprintf("%.*s", KL_FMT(ref)) : NULL;
-    kl_buf_printf(&w->request,
-        "POST " KL_NET__REALTIME_WRITE_PATH " HTTP/1.0\r\nhost: kalamdb\r\ncontent-length: %zu\r\n\r\n", body.len);
+    kl_buf_puts(&w->request, "POST " KL_NET__REALTIME_WRITE_PATH " HTTP/1.0\r\nhost: kalamdb\r\n");
+    if (c->is_private && kind != KL_NET__UNTRACK) { /* a presence must also be deleted after a revocation */
+        put_credentials(c, &w->request);
+    }
+    kl_buf_printf(&w->request, "content-length: %zu\r\n\r\n", body.len);
     kl_buf_slice(&w->request, kl_buf_view(&body));
     o->bytes += w->request.len;
     o->loop->outbox_bytes += w->request.len;

@@ -1,21 +1,29 @@
-/* Delivers broadcasts and presences. An event loop with channels has one *relay*, which subscribes to the two STREAM
- * tables (realtime_write.c), and dispatches their rows by topic. A further topic therefore costs no query.
+/* Delivers broadcasts and presences. An event loop has one *relay* for its public channels, and one for its private
+ * channels, which share nothing. A relay subscribes to the STREAM tables (realtime_write.c), listens to the broadcasts
+ * of transactions (storage/writer/channels.h), and dispatches both by topic. A further topic therefore costs no query.
  *
  * A *room* holds the channels and the presences of one topic, and exists while it is in use. The relay copies all
  * presences once a channel needs any. If it cannot subscribe, all channels fail, and the next join tries again.
  *
  * A *delivery* sends one message to the channels of a room. The deliveries of each sender form a queue, which is a job
  * of the loop's scheduler (ws_planning.c), so a sender with many recipients delays only its own messages. If that queue
- * is full, a broadcast is dropped, and the differences of presences are replaced by the room's whole state. */
+ * is full, a broadcast is dropped, and the differences of presences are replaced by the room's whole state.
+ *
+ * Committed broadcasts must keep their order across senders, so they have a queue for each room instead. Their senders
+ * have been limited before the commit. */
 #include "base/json.h"
+#include "catalog/routine.h"
 #include "net/supabase/realtime.h"
+#include "storage/writer/channels.h"
 
 #include <stdlib.h>
 
 #define ENVELOPE_BYTES 2048 /* the rest of a message, with its escaped topic */
 #define BROADCASTS_ID KL_S("broadcasts")
-#define RELAY_KEY KL_S("relay") /* its entry in loop->rooms, where all other keys have the prefix of topics */
-#define FRAMING_BYTES 80        /* the same without the topic, approximately */
+/* The keys of the relays in loop->relays. */
+#define PUBLIC_KEY KL_S("public")
+#define PRIVATE_KEY KL_S("private")
+#define FRAMING_BYTES 80 /* the same without the topic, approximately */
 #define STEP_NS 1000000
 #define BROADCAST_WAIT_NS 10000000000LL /* the table's TTL_SECONDS */
 
@@ -27,8 +35,6 @@
 #define BEHIND_BYTES ((size_t)1 << 20)
 #define BEHIND_NS 1000000000LL
 
-enum delivery_kind { BROADCAST, DIFFERENCE, STATE };
-
 /* One allocation, which includes its strings. */
 struct delivery {
     STAILQ_ENTRY(delivery) link;
@@ -36,7 +42,8 @@ struct delivery {
     struct kl_net__room *room;
     struct kl_net__channel *next; /* the next recipient once it has started, or NULL */
     bool has_started;
-    enum delivery_kind kind;
+    enum kl_net__message_kind kind;
+    uint64_t sender;
     int64_t queued_ns;
     uint64_t version; /* a channel whose state is at least this recent needs no difference or state */
     struct kl_slice channel_id, payload;
@@ -61,10 +68,10 @@ struct presence {
 struct kl_net__room {
     struct relay *relay;
     LIST_ENTRY(kl_net__room) link;
-    char *topic; /* owned */
+    char *topic; /* without its prefix; owned */
     LIST_HEAD(, kl_net__channel) members;
     LIST_HEAD(, presence) presences;
-    size_t n_presences, presence_bytes;
+    size_t n_members, n_presences, presence_bytes;
     LIST_HEAD(, delivery) started;
     size_t n_deliveries;
     bool awaits_state; /* a delivery of the state is queued, and has not started */
@@ -72,29 +79,33 @@ struct kl_net__room {
 
 struct relay {
     struct kl_net__loop *loop;
+    bool is_private;
     LIST_HEAD(, kl_net__room) rooms; /* owned */
+    struct kl_map topics;            /* a topic -> its room */
     size_t n_channels;               /* the relay is freed with the last one */
     void (*on_ready)(struct kl_net__channel *c);
     struct kl_live_client *client; /* NULL after a failure */
     struct kl_live_observer *broadcasts;
     bool is_ready;
+    struct kl_channel_listener *listener;
+    bool has_seen_commits; /* it has received a committed broadcast */
 
     enum { UNUSED, LOADING, LOADED } presence_state;
     struct kl_map presences; /* the id of a channel -> struct presence, owned */
     uint64_t n_loads;
     uint64_t version; /* counts the changes of presences */
 
-    struct kl_map senders; /* the id of a caller -> struct sender, owned */
+    struct kl_map senders; /* the id of a caller, or the hash of a topic -> struct sender, owned */
     size_t delivery_bytes;
 };
 
 /* Finds or creates the room of a topic. */
 static struct kl_net__room *room_of(struct relay *relay, struct kl_slice topic) {
-    struct kl_net__room *room = kl_map_get(&relay->loop->rooms, topic);
+    struct kl_net__room *room = kl_map_get(&relay->topics, topic);
     if (room == NULL) {
         room = kl_xmalloc(sizeof(*room));
         *room = (struct kl_net__room){.relay = relay, .topic = kl_xprintf("%.*s", KL_FMT(topic))};
-        kl_map_put(&relay->loop->rooms, topic, room);
+        kl_map_put(&relay->topics, topic, room);
         LIST_INSERT_HEAD(&relay->rooms, room, link);
     }
     return room;
@@ -102,7 +113,7 @@ static struct kl_net__room *room_of(struct relay *relay, struct kl_slice topic) 
 
 static void free_if_empty(struct kl_net__room *room) {
     if (LIST_EMPTY(&room->members) && room->n_presences == 0 && room->n_deliveries == 0) {
-        kl_map_del(&room->relay->loop->rooms, kl_slice_str(room->topic));
+        kl_map_del(&room->relay->topics, kl_slice_str(room->topic));
         LIST_REMOVE(room, link);
         free(room->topic);
         free(room);
@@ -117,10 +128,20 @@ static void each_channel(struct relay *relay, void (*visit)(struct kl_net__chann
     }
 }
 
-/* Returns the topic of a row with its prefix, which the caller frees. */
-static char *read_topic(struct kl_slice row, struct kl_arena *arena) {
-    const struct kl_slice name = kl_json_text(row, "topic", arena);
-    return kl_xprintf("%.*s%.*s", KL_FMT(KL_PHOENIX_TOPIC_PREFIX), KL_FMT(name));
+/* Returns the topic of a row, which ends at a null character like that of a channel. */
+static struct kl_slice read_topic(struct kl_slice row, struct kl_arena *arena) {
+    return kl_slice_str(kl_json_text(row, "topic", arena).ptr);
+}
+
+/* Sends a message to a channel, after its permit has confirmed the caller's rights if it is private. An empty payload
+ * could not be encoded. */
+static void send_message(
+    struct kl_net__channel *c, enum kl_net__message_kind kind, uint64_t sender, struct kl_slice payload) {
+    if (payload.len > 0 && c->permit == NULL) {
+        kl_net__channel_send_admitted(c, kind, sender, payload);
+    } else if (payload.len == 0 || !kl_net__permit_hold(c, kind, sender, payload)) {
+        kl_net__channel_miss(c, kind);
+    }
 }
 
 static void subscribe(struct relay *relay, struct kl_slice id, const char *sql, struct kl_live_observer *observer) {
@@ -154,18 +175,6 @@ static int compare_keys(const void *a, const void *b) {
     return kl_slice_cmp(((const struct presence *)a)->key, ((const struct presence *)b)->key);
 }
 
-/* Makes the channel receive the whole state when its client has read its output. */
-static void defer_state(struct kl_net__channel *c) {
-    c->has_presence_state = false;
-    c->socket->owes_presence_state = true;
-}
-
-/* Sends the state or a difference. A client that misses either receives the whole state later. */
-static void offer_presences(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload) {
-    c->has_presence_state = payload.len > 0 && kl_net__channel_offer(c, event, payload);
-    c->socket->owes_presence_state |= !c->has_presence_state;
-}
-
 size_t kl_net__room_presence_bytes(const struct kl_net__room *room) { return room->presence_bytes; }
 
 /* Returns the maximum size of the room's presence_state. */
@@ -177,7 +186,7 @@ static size_t state_bytes(const struct kl_net__room *room) {
 static void send_state(struct kl_net__channel *c) {
     /* Each event of the connection repeats this call, so a state that cannot be sent must not be encoded. */
     if (!kl_net__socket_accepts(c->socket, state_bytes(c->room))) {
-        defer_state(c);
+        kl_net__channel_miss(c, KL_NET__PRESENCE_STATE);
         return;
     }
 
@@ -191,7 +200,8 @@ static void send_state(struct kl_net__channel *c) {
     kl_auto_buf state = {0};
     put_presences(&state, all, n);
     c->state_version = c->room->relay->version;
-    offer_presences(c, KL_S("presence_state"), state.failed ? KL_SLICE_NONE : kl_buf_view(&state));
+    c->has_presence_state = true;
+    send_message(c, KL_NET__PRESENCE_STATE, KL_NET__TRUSTED, state.failed ? KL_SLICE_NONE : kl_buf_view(&state));
 }
 
 static bool step_state(struct kl_net__planning *job) {
@@ -205,13 +215,16 @@ static bool step_state(struct kl_net__planning *job) {
 static void on_state_sent(struct kl_net__planning *job) {}
 
 void kl_net__room_send_state(struct kl_net__channel *c) {
-    if (!c->wants_presence || c->has_presence_state || c->state != KL_NET__CHANNEL_JOINED) {
+    bool is_wanted = c->wants_presence && kl_net__permit_allows(c->permit, KL_RECEIVES_PRESENCES);
+    if (!is_wanted || c->has_presence_state || c->state != KL_NET__CHANNEL_JOINED) {
         return;
     }
     struct relay *relay = c->room->relay;
     if (relay->presence_state == UNUSED) {
         relay->presence_state = LOADING;
-        subscribe(relay, KL_S("presences"), "SELECT * FROM dba.realtime_presences", NULL);
+        subscribe(relay, KL_S("presences"),
+            relay->is_private ? "SELECT * FROM dba.realtime_private_presences" : "SELECT * FROM dba.realtime_presences",
+            NULL);
     }
     if (relay->presence_state == LOADED && !kl_net__planning_is_waiting(&c->state_job)) {
         c->state_job =
@@ -222,25 +235,33 @@ void kl_net__room_send_state(struct kl_net__channel *c) {
 
 /* ---- deliveries ---- */
 
+static bool is_broadcast(const struct delivery *d) {
+    return d->kind == KL_NET__LOSSY_BROADCAST || d->kind == KL_NET__COMMITTED_BROADCAST;
+}
+
+static bool is_needed(const struct delivery *d, const struct kl_net__channel *c) {
+    if (!is_broadcast(d)) {
+        return c->has_presence_state && c->state_version < d->version;
+    }
+    bool was_member = c->state == KL_NET__CHANNEL_JOINED && c->joined_ns <= d->queued_ns;
+    return was_member && kl_net__permit_allows(c->permit, KL_RECEIVES_BROADCASTS) &&
+           (c->receives_own || !kl_slice_eq_str(d->channel_id, c->id));
+}
+
 /* Sends a delivery to one channel, if that channel needs it and the sender's share of its queue has space. */
-static void deliver_to(const struct delivery *d, uint64_t sender, struct kl_net__channel *c) {
-    bool is_needed = d->kind == BROADCAST ? c->receives_own || !kl_slice_eq_str(d->channel_id, c->id)
-                                          : c->has_presence_state && c->state_version < d->version;
-    if (!is_needed) {
+static void deliver_to(const struct delivery *d, struct kl_net__channel *c) {
+    if (!is_needed(d, c)) {
         return;
     }
 
-    size_t bytes = d->kind == STATE ? state_bytes(d->room) : d->payload.len + strlen(c->topic) + FRAMING_BYTES;
-    if (!kl_net__socket_reserve(c->socket, sender, bytes)) {
-        if (d->kind != BROADCAST) {
-            defer_state(c);
-        }
-    } else if (d->kind == BROADCAST) {
-        kl_net__channel_offer(c, KL_S("broadcast"), d->payload);
-    } else if (d->kind == DIFFERENCE) {
-        offer_presences(c, KL_S("presence_diff"), d->payload);
-    } else {
+    bool is_state = d->kind == KL_NET__PRESENCE_STATE;
+    size_t bytes = is_state ? state_bytes(d->room) : d->payload.len + strlen(c->topic) + FRAMING_BYTES;
+    if (d->kind != KL_NET__COMMITTED_BROADCAST && !kl_net__socket_reserve(c->socket, d->sender, bytes)) {
+        kl_net__channel_miss(c, d->kind);
+    } else if (is_state) {
         send_state(c);
+    } else {
+        send_message(c, d->kind, d->sender, d->payload);
     }
 
     /* Writing is most of the cost, so it belongs to the sender's step. A socket that has other work needs the event
@@ -251,13 +272,34 @@ static void deliver_to(const struct delivery *d, uint64_t sender, struct kl_net_
     }
 }
 
+/* Drops a broadcast. The recipients of a committed one must learn of that. */
+static void drop_broadcast(const struct delivery *d) {
+    struct kl_net__channel *c = d->kind == KL_NET__COMMITTED_BROADCAST ? LIST_FIRST(&d->room->members) : NULL;
+    for (; c != NULL; c = LIST_NEXT(c, in_room)) {
+        if (is_needed(d, c)) {
+            kl_net__channel_miss(c, d->kind);
+        }
+    }
+}
+
+/* Adds a delivery to the backlog for which trusted senders wait if `sign` is 1, and removes it if that is -1. */
+static void count_backlog(const struct delivery *d, int sign) {
+    if (d->kind == KL_NET__COMMITTED_BROADCAST && d->sender == KL_NET__TRUSTED) {
+        const int64_t bytes = (int64_t)d->payload.len + DELIVERY_OVERHEAD_BYTES;
+        kl_engine_count_broadcasts(d->room->relay->loop->net->options.engine, sign * bytes);
+    }
+}
+
 static void start_delivery(struct delivery *d) {
     struct kl_net__room *room = d->room;
-    bool has_expired = d->kind == BROADCAST && kl_clock_mono_ns() - d->queued_ns > BROADCAST_WAIT_NS;
     d->has_started = true;
-    d->next = has_expired ? NULL : LIST_FIRST(&room->members);
     LIST_INSERT_HEAD(&room->started, d, in_room);
-    if (d->kind == STATE) {
+    if (is_broadcast(d) && kl_clock_mono_ns() - d->queued_ns > BROADCAST_WAIT_NS) {
+        drop_broadcast(d);
+        return;
+    }
+    d->next = LIST_FIRST(&room->members);
+    if (d->kind == KL_NET__PRESENCE_STATE) {
         d->version = room->relay->version;
         room->awaits_state = false;
     }
@@ -268,9 +310,10 @@ static void free_first_delivery(struct sender *s) {
     STAILQ_REMOVE_HEAD(&s->deliveries, link);
     if (d->has_started) {
         LIST_REMOVE(d, in_room);
-    } else if (d->kind == STATE) {
+    } else if (d->kind == KL_NET__PRESENCE_STATE) {
         d->room->awaits_state = false;
     }
+    count_backlog(d, -1);
     s->bytes -= d->payload.len + DELIVERY_OVERHEAD_BYTES;
     s->relay->delivery_bytes -= d->payload.len + DELIVERY_OVERHEAD_BYTES;
     d->room->n_deliveries--;
@@ -288,7 +331,7 @@ static bool step_deliveries(struct kl_net__planning *job) {
             start_delivery(d);
         }
         if (d->next != NULL) {
-            deliver_to(d, job->caller, d->next);
+            deliver_to(d, d->next);
             d->next = LIST_NEXT(d->next, in_room);
         }
         if (d->next == NULL) {
@@ -334,32 +377,42 @@ static uint64_t take_sender(struct kl_slice *channel) {
     return strtoull(digits, NULL, 16);
 }
 
-/* Copies a message to the queue of the sender that `channel` names, and delivers it now if the budgets allow that. */
-static void queue_delivery(
-    struct kl_net__room *room, enum delivery_kind kind, struct kl_slice channel, struct kl_slice payload) {
+/* Queues a copy of a message, of which the room, the kind, the sender and the strings are set. Delivers it now if the
+ * budgets allow that. */
+static void queue_delivery(struct delivery *message) {
+    struct kl_net__room *room = message->room;
     struct relay *relay = room->relay;
-    const uint64_t caller = take_sender(&channel);
+    const bool is_committed = message->kind == KL_NET__COMMITTED_BROADCAST;
+    const uint64_t caller = is_committed ? kl_slice_hash(kl_slice_str(room->topic)) : message->sender;
     const struct kl_slice key = kl_slice(&caller, sizeof(caller));
     struct sender *s = kl_map_get(&relay->senders, key);
-    size_t limit = caller == KL_NET__TRUSTED ? RELAY_BYTES_MAX : SENDER_BYTES_MAX;
+    size_t limit = message->sender == KL_NET__TRUSTED ? RELAY_BYTES_MAX : SENDER_BYTES_MAX;
     bool is_full = s != NULL && s->bytes > (relay->delivery_bytes > RELAY_BYTES_MAX ? SENDER_BYTES_MIN : limit);
-    if (LIST_EMPTY(&room->members) || (is_full && (kind == BROADCAST || room->awaits_state))) {
+    message->queued_ns = kl_clock_mono_ns();
+    message->version = relay->version;
+    if (is_full && is_broadcast(message)) {
+        drop_broadcast(message);
+        return;
+    }
+    if (LIST_EMPTY(&room->members) || (is_full && room->awaits_state)) {
         return;
     }
     if (is_full) {
-        kind = STATE;
-        payload = KL_S("");
+        message->kind = KL_NET__PRESENCE_STATE;
+        message->payload = KL_S("");
         room->awaits_state = true;
     }
 
+    const struct kl_slice channel = message->channel_id, payload = message->payload;
     struct delivery *d = kl_xmalloc(sizeof(*d) + channel.len + payload.len);
     char *text = (char *)(d + 1);
-    *d = (struct delivery){.room = room, .kind = kind, .queued_ns = kl_clock_mono_ns(), .version = relay->version};
+    *d = *message;
     d->channel_id = channel.len > 0 ? kl_slice(memcpy(text, channel.ptr, channel.len), channel.len) : KL_S("");
     d->payload =
         payload.len > 0 ? kl_slice(memcpy(text + channel.len, payload.ptr, payload.len), payload.len) : KL_S("");
     room->n_deliveries++;
     relay->delivery_bytes += payload.len + DELIVERY_OVERHEAD_BYTES;
+    count_backlog(d, 1);
 
     bool is_new = s == NULL;
     if (is_new) {
@@ -375,11 +428,22 @@ static void queue_delivery(
     }
 }
 
+/* Queues a message from a row, whose column `channel` names its sender. */
+static void queue_from_channel(
+    struct kl_net__room *room, enum kl_net__message_kind kind, struct kl_slice channel, struct kl_slice payload) {
+    const uint64_t sender = take_sender(&channel);
+    queue_delivery(
+        &(struct delivery){.room = room, .kind = kind, .sender = sender, .channel_id = channel, .payload = payload});
+}
+
 /* ---- broadcasts ---- */
 
 static void observe_broadcasts(struct relay *relay) {
-    relay->is_ready = false;
-    subscribe(relay, BROADCASTS_ID, "SELECT topic, channel, payload FROM dba.realtime_broadcasts", relay->broadcasts);
+    const char *sql = "SELECT topic, channel, payload FROM dba.realtime_broadcasts";
+    relay->is_ready = relay->is_private; /* all private broadcasts are committed ones */
+    if (!relay->is_private) {
+        subscribe(relay, BROADCASTS_ID, sql, relay->broadcasts);
+    }
 }
 
 /* Sends a new row of dba.realtime_broadcasts to the channels of its topic. */
@@ -389,8 +453,7 @@ static void on_broadcast(void *ctx, struct kl_slice members) {
     kl_auto_arena arena;
     kl_arena_init(&arena, KL_NET__REALTIME_ARENA_BYTES);
     const struct kl_slice row = kl_json_member(kl_slice_str(event), KL_S("record"));
-    kl_autofree char *topic = read_topic(row, &arena);
-    struct kl_net__room *room = kl_map_get(&relay->loop->rooms, kl_slice_str(topic));
+    struct kl_net__room *room = kl_map_get(&relay->topics, read_topic(row, &arena));
     if (room == NULL) {
         return;
     }
@@ -399,7 +462,65 @@ static void on_broadcast(void *ctx, struct kl_slice members) {
     if (!kl_json_valid(payload)) { /* an administrator has written the row */
         return;
     }
-    queue_delivery(room, BROADCAST, sender, payload);
+    queue_from_channel(room, KL_NET__LOSSY_BROADCAST, sender, payload);
+}
+
+/* Returns true if a stored function may send a public broadcast. */
+static bool has_sending_function(struct kl_engine *e) {
+    kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(e));
+    for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
+        const struct kl_functions *functions = kl_cat_namespace_at(cat, i)->functions;
+        for (size_t k = 0; functions != NULL && k < functions->n; k++) {
+            const char *name = strcasestr(functions->all[k].definition, "realtime");
+            if (name != NULL && strcasestr(name, "send") != NULL) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Fails the channels that had joined before a possible loss. A join does not state whether its client expects
+ * broadcasts, so public channels ignore a gap unless the database appears to send public ones. */
+static void report_gap(struct relay *relay, struct kl_slice age) {
+    if (!relay->is_private && !relay->has_seen_commits && !has_sending_function(relay->loop->net->options.engine)) {
+        return;
+    }
+    int64_t age_ms;
+    const int64_t lost_ms = kl_clock_mono_ms() - (kl_parse_i64(age, &age_ms) ? KL_MAX(age_ms, (int64_t)0) : 0);
+    for (struct kl_net__room *room = LIST_FIRST(&relay->rooms); room != NULL; room = LIST_NEXT(room, link)) {
+        for (struct kl_net__channel *c = LIST_FIRST(&room->members); c != NULL; c = LIST_NEXT(c, in_room)) {
+            if (c->state == KL_NET__CHANNEL_JOINED && c->joined_ns / 1000000 <= lost_ms) {
+                kl_net__channel_fail(c, "the channel may have missed broadcasts, because the cluster has changed");
+            }
+        }
+    }
+}
+
+/* Receives the broadcasts of a transaction, or a gap. */
+static void on_committed(void *ctx, struct kl_slice broadcasts) {
+    struct relay *relay = ctx;
+    struct kl_engine *e = relay->loop->net->options.engine;
+    for (struct kl_broadcast b; kl_next_broadcast(&broadcasts, &b);) {
+        if (b.topic.len == 0) {
+            report_gap(relay, b.message);
+            continue;
+        }
+        if (b.is_private != relay->is_private) {
+            continue;
+        }
+
+        relay->has_seen_commits = true;
+        struct kl_net__room *room = kl_map_get(&relay->topics, b.topic);
+        if (room != NULL) {
+            kl_engine_charge_recipients(e, b.sender, room->n_members);
+            queue_delivery(&(struct delivery){.room = room,
+                .kind = KL_NET__COMMITTED_BROADCAST,
+                .sender = b.sender, /* 0 is KL_NET__TRUSTED */
+                .channel_id = b.origin,
+                .payload = b.message});
+        }
+    }
 }
 
 /* ---- changes of presences ---- */
@@ -414,7 +535,7 @@ static void send_diff(
     put_presences(&diff, old, old != NULL);
     kl_buf_putc(&diff, '}');
     room->relay->version++;
-    queue_delivery(room, DIFFERENCE, channel, diff.failed ? KL_SLICE_NONE : kl_buf_view(&diff));
+    queue_from_channel(room, KL_NET__PRESENCE_DIFF, channel, diff.failed ? KL_SLICE_NONE : kl_buf_view(&diff));
 }
 
 static void free_presence(struct presence *p) {
@@ -451,8 +572,7 @@ static struct presence *add_presence(struct relay *relay, struct kl_slice row) {
     p->meta = kl_slice(memcpy(text + key.len, meta.ptr, meta.len), meta.len);
     p->load = relay->n_loads;
 
-    kl_autofree char *topic = read_topic(row, &arena);
-    p->room = room_of(relay, kl_slice_str(topic));
+    p->room = room_of(relay, read_topic(row, &arena));
     LIST_INSERT_HEAD(&p->room->presences, p, in_room);
     p->room->n_presences++;
     p->room->presence_bytes += key.len + meta.len;
@@ -546,12 +666,14 @@ static void on_messages(void *ctx) {
 
 void kl_net__room_enter(struct kl_net__channel *c, void (*on_ready)(struct kl_net__channel *c)) {
     struct kl_net__loop *l = c->socket->base.ws.transport.loop;
-    struct relay *relay = kl_map_get(&l->rooms, RELAY_KEY);
+    const struct kl_slice key = c->is_private ? PRIVATE_KEY : PUBLIC_KEY;
+    struct relay *relay = kl_map_get(&l->relays, key);
     if (relay == NULL) {
         relay = kl_xmalloc(sizeof(*relay));
-        *relay = (struct relay){.loop = l, .on_ready = on_ready};
+        *relay = (struct relay){.loop = l, .is_private = c->is_private, .on_ready = on_ready};
         relay->broadcasts = kl_live_observer_new(1u << KL_CHANGE_INSERT, on_broadcast, relay);
-        kl_map_put(&l->rooms, RELAY_KEY, relay);
+        relay->listener = kl_engine_listen_to_broadcasts(l->net->options.engine, l->loop, on_committed, relay);
+        kl_map_put(&l->relays, key, relay);
     }
     if (relay->client == NULL) {
         struct kl_session session = kl_net__supabase_key_session(KL_NET__SECRET_KEY);
@@ -563,7 +685,8 @@ void kl_net__room_enter(struct kl_net__channel *c, void (*on_ready)(struct kl_ne
     }
 
     relay->n_channels++;
-    c->room = room_of(relay, kl_slice_str(c->topic));
+    c->room = room_of(relay, kl_net__channel_name(c));
+    c->room->n_members++;
     LIST_INSERT_HEAD(&c->room->members, c, in_room);
 }
 
@@ -576,13 +699,16 @@ void kl_net__room_leave(struct kl_net__channel *c) {
         d->next = d->next == c ? LIST_NEXT(c, in_room) : d->next;
     }
     LIST_REMOVE(c, in_room);
+    c->room->n_members--;
     free_if_empty(c->room);
     if (--relay->n_channels == 0) {
         stop_relay(relay);
         kl_live_observer_free(relay->broadcasts);
         kl_map_deinit(&relay->presences);
         kl_map_deinit(&relay->senders);
-        kl_map_del(&relay->loop->rooms, RELAY_KEY);
+        kl_map_deinit(&relay->topics);
+        kl_engine_unlisten(relay->listener);
+        kl_map_del(&relay->loop->relays, relay->is_private ? PRIVATE_KEY : PUBLIC_KEY);
         free(relay);
     }
 }

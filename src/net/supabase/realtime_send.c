@@ -1,7 +1,7 @@
 /* Sends the messages of Realtime channels, and ends channels. All messages pass through one queue, in order.
  *
  * That queue is charged to the payer's memory budget. Any user can send broadcasts and presences to a client, so they
- * may use only a part of the queue and of the budget, and never end a channel.
+ * may use only a part of the queue and of the budget.
  *
  * Within that part, a sender can have only as many bytes as remain free. A flood therefore fills at most half of it,
  * and n floods leave 1 / (n + 1) to other senders. The queue does not record senders, so bytes are counted
@@ -14,6 +14,8 @@
 #define UNSENT_BYTES_MAX ((size_t)4 << 20)
 #define BEHIND_BYTES ((size_t)1 << 20)   /* a client with more unread output receives no presence_state */
 #define OPTIONAL_BYTES ((size_t)2 << 20) /* the part of the queue that senders share */
+#define QUIET_MS 2000
+#define REJOIN_INTERVAL_MS 60000
 #define FLUSH_BYTES ((size_t)16 << 10)
 
 void kl_net__socket_flush(struct kl_net__socket *s) {
@@ -129,7 +131,7 @@ void kl_net__channel_notify(struct kl_net__channel *c, const char *extension, co
     kl_buf_printf(&payload, "{\"extension\":\"%s\",\"status\":\"%s\",\"message\":", extension, status);
     kl_json_str(&payload, kl_slice_str(text));
     kl_buf_puts(&payload, ",\"channel\":");
-    kl_json_str(&payload, kl_slice_from(m.topic, KL_PHOENIX_TOPIC_PREFIX.len));
+    kl_json_str(&payload, kl_net__channel_name(c));
     kl_buf_putc(&payload, '}');
     send_message(c->socket, m, "system", kl_buf_view(&payload));
 }
@@ -149,6 +151,9 @@ void kl_net__channel_fail(struct kl_net__channel *c, const char *reason) {
 
 static void on_failure_due(struct kl_task *t) {
     struct kl_net__channel *c = KL_CONTAINER_OF(t, struct kl_net__channel, failure.task);
+    if (c->state == KL_NET__CHANNEL_JOINED) {
+        c->socket->missed_ms = kl_clock_mono_ms();
+    }
     kl_net__channel_fail(c, c->failure_reason);
     kl_net__ws_finish_event(&c->socket->base.ws);
 }
@@ -217,12 +222,40 @@ void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *mes
     }
 }
 
-bool kl_net__channel_offer(struct kl_net__channel *c, struct kl_slice event, struct kl_slice payload) {
-    if (c->socket->base.ws.client == NULL || c->state != KL_NET__CHANNEL_JOINED || !kl_net__channel_check(c)) {
-        return false;
+/* A sender can cause the loss of its own broadcasts at will, so the error waits until the losses have ended, and is
+ * limited for each connection. The channel receives the messages of other senders meanwhile. */
+void kl_net__channel_miss(struct kl_net__channel *c, enum kl_net__message_kind kind) {
+    struct kl_net__socket *s = c->socket;
+    if (kind == KL_NET__PRESENCE_DIFF || kind == KL_NET__PRESENCE_STATE) {
+        c->has_presence_state = false;
+        s->owes_presence_state = true;
+    } else if (kind == KL_NET__COMMITTED_BROADCAST && c->state == KL_NET__CHANNEL_JOINED) {
+        const int64_t pause_ms = s->missed_ms != 0 ? s->missed_ms + REJOIN_INTERVAL_MS - kl_clock_mono_ms() : 0;
+        kl_net__channel_fail_later(c, KL_MAX(pause_ms, (int64_t)QUIET_MS), "the client has missed broadcasts");
     }
-    const struct kl_phoenix_message m = {.topic = kl_slice_str(c->topic), .event = event, .payload = payload};
+}
+
+void kl_net__channel_send_admitted(
+    struct kl_net__channel *c, enum kl_net__message_kind kind, uint64_t sender, struct kl_slice payload) {
+    static const char *const events[] = {[KL_NET__LOSSY_BROADCAST] = "broadcast",
+        [KL_NET__COMMITTED_BROADCAST] = "broadcast",
+        [KL_NET__PRESENCE_DIFF] = "presence_diff",
+        [KL_NET__PRESENCE_STATE] = "presence_state"};
+    if (c->socket->base.ws.client == NULL || c->state != KL_NET__CHANNEL_JOINED || !kl_net__channel_check(c)) {
+        return;
+    }
+    const struct kl_phoenix_message m = {
+        .topic = kl_slice_str(c->topic), .event = kl_slice_str(events[kind]), .payload = payload};
     kl_auto_buf text = {0};
     kl_phoenix_encode(c->socket->version, &m, &text);
-    return !text.failed && enqueue(c->socket, kl_buf_view(&text), OPTIONAL);
+
+    const bool is_committed = kind == KL_NET__COMMITTED_BROADCAST;
+    if (is_committed && sender == KL_NET__TRUSTED) {
+        kl_net__channel_deliver(c, &text);
+        return;
+    }
+    bool fits = !text.failed && (!is_committed || kl_net__socket_reserve(c->socket, sender, text.len));
+    if (!fits || !enqueue(c->socket, kl_buf_view(&text), OPTIONAL)) {
+        kl_net__channel_miss(c, kind);
+    }
 }

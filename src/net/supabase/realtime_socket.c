@@ -212,11 +212,11 @@ static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, co
     } else if (!admit_caller(s, &caller)) {
         free(caller.login);
     } else if (c != NULL) {
-        kl_net__channel_set_caller(c, caller);
+        kl_net__channel_set_caller(c, caller, token);
     } else if (caller.login != NULL && route_to_group(s, in->text)) {
         free(caller.login);
     } else {
-        kl_net__channel_join(s, &in->message, caller);
+        kl_net__channel_join(s, &in->message, caller, token);
     }
     if (rc != KL_OK) {
         kl_net__socket_flush(s); /* closing the connection would discard the rejection */

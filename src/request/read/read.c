@@ -301,7 +301,7 @@ static enum kl_rc select_rows(
     struct kl_policy_state policy_state;
     struct kl_eval ev;
     KL_TRY(check_as_of(r, b->plan, err));
-    if (b->plan->policy_filter != NULL || kl_plan_has_steps(b->plan)) {
+    if (b->plan->policy_filter != NULL || kl_plan_has_steps(b->plan) || b->plan->n_subqueries > 0) {
         kl__eval_init(r, b, scratch, &ev);
         begin_policies(r, b->plan, &ev, &policy_state);
     }
@@ -322,7 +322,7 @@ enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct 
     r->thread = KL_THREAD_LOOP;
     r->rows = r->engine_loop->rows;
     bool stored = p->table != NULL && kl_table_is_stored(p->table);
-    if (p->n_steps > 0 || (stored && (p->access.pk == NULL || p->n_subqueries > 0))) {
+    if (p->n_steps > 0 || p->n_subqueries > 0 || (stored && p->access.pk == NULL)) {
         /* Take a snapshot, unless the query reads no stored table or is a single primary key lookup. */
         begin_view(r, &view);
     }

@@ -10,6 +10,7 @@
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/routine/inline.h"
 #include "sql/bind/stored_text.h"
+#include "sql/bind/supabase.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/uses.h"
 
@@ -50,7 +51,8 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
         .plain = b->plain,
         .scope = s,
         .bind_column = kl_scope__bind_column,
-        .bind_link = b->bind_link};
+        .bind_link = b->bind_link,
+        .bind_channel_rules = kl_policy__bind_channel_rules};
     s->planner = p;
     s->outer = outer;
     s->withs = parent != NULL ? parent->withs : NULL;

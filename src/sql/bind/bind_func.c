@@ -1,4 +1,5 @@
 /* Binds function calls: scalar functions by name, and the SQL functions that are written without parentheses. */
+#include "catalog/channel_tables.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
@@ -215,6 +216,17 @@ static enum kl_rc qualify_sequence(struct kl_binder *b, struct kl_expr **name, s
     return kl_expr_const(&b->eb, kl_val_text(kl_slice_str(qualified)), name, err);
 }
 
+/* Returns true if a stored function takes precedence over the built-in function `name`. */
+static bool is_overridden(const struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_slice name) {
+    if (f->n_funcname == 1) {
+        return kl_sql__is_function_hidden(b->ctx, name);
+    }
+    /* Version 0.1.0 lacked the functions of this schema, so a database may have its own. */
+    const struct kl_qualified stored = {KL_REALTIME_NAMESPACE, kl_pg__string(f->funcname[1])};
+    return kl_slice_starts_with(name, KL_S(KL_REALTIME_NAMESPACE ".")) && b->ctx != NULL &&
+           kl_cat_function(b->ctx->cat, stored, NULL) != NULL;
+}
+
 enum kl_rc kl_sql__bind_call(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
     int at = kl_sql__at(b, f->location);
@@ -229,7 +241,7 @@ enum kl_rc kl_sql__bind_call(
     bool aggregate = kl_sql__aggregate_kind(f, &kind);
     bool plain = !f->over && !f->agg_filter && f->n_agg_order == 0 && !f->agg_distinct;
     bool window = f->over;
-    bool is_builtin = kl_expr_has_function(name) && !(f->n_funcname == 1 && kl_sql__is_function_hidden(b->ctx, name));
+    bool is_builtin = kl_expr_has_function(name) && !is_overridden(b, f, name);
     if (plain && !aggregate && !f->agg_star && (!is_builtin || f->funcformat == KL_PROCEDURE_FORMAT)) {
         KL_TRY(kl_sql__bind_routine_call(b, kl_sql__bind_expr, f, ret, err));
         if (*ret == NULL && !f->func_variadic) {
@@ -304,6 +316,9 @@ enum kl_rc kl_sql__bind_call(
         return kl_sql__bind_search(b, name, args[0], args[1], at, ret, err);
     }
     KL_TRY(kl_expr_call(&b->eb, name, args, n, at, ret, err));
+    if (flags & KL_FUNC_CHANNEL && !kl_expr__is_const(*ret)) {
+        return kl_sql__bind_channel_call(b, *ret, err);
+    }
     bool reads_setting = b->ctx != NULL && kl_slice_eq_str(name, "current_setting");
     return reads_setting ? apply_clauses(b, (*ret)->args[0], ret, err) : KL_OK;
 }

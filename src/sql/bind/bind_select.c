@@ -10,6 +10,7 @@
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/hybrid.h"
 #include "sql/bind/scope.h"
+#include "sql/bind/supabase.h"
 #include "sql/bind/target_cast.h"
 #include "sql/expr/key.h"
 #include "sql/expr/seq.h"
@@ -529,6 +530,7 @@ enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, stru
     KL_TRY(check_form(s, err));
     KL_TRY(bind_from(b, s, err));
     b->is_select = true;
+    b->bind_channel_rules = kl_policy__bind_channel_rules;
     KL_TRY(bind_body(b, s, sel, err));
     KL_TRY(kl_sql__output_oid_names(b, sel, err));
     b->plan->uses = kl_policy_add_uses(b->uses, b->plan->policy_filter ? b->plan->policy_filter->uses : 0);

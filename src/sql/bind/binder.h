@@ -13,6 +13,7 @@
 #include <pg_query/pg_query.pb-c.h>
 
 struct kl_call; /* defined in routine/inline.h */
+struct kl_channel_call;
 
 /* State for binding one statement. Everything that outlives binding is allocated in the plan's arena. */
 struct kl_binder {
@@ -61,6 +62,9 @@ struct kl_binder {
         struct kl_binder *b, struct kl_call *call, const PgQuery__SubLink *link, struct kl_expr **ret);
     /* Binds the call of a function that runs statements and cannot be inlined. Set only in policies. */
     enum kl_rc (*interpret_call)(struct kl_binder *b, struct kl_call *call, struct kl_expr **ret);
+    /* Binds the caller's policies on realtime.messages, which is `t`, for a call. Set only in queries. */
+    enum kl_rc (*bind_channel_rules)(
+        struct kl_binder *b, struct kl_table *t, struct kl_channel_call *call, struct kl_err *err);
     bool in_definition; /* true in an expression that a table stores, and in the functions that it calls */
     /* Replaces the caller's search path: the namespace of that table, or a path as in search_path.h. NULL inside a
      * function. */

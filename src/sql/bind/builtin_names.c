@@ -10,8 +10,9 @@ static const char *const added_functions[] = {"cosine_distance", "crypt", "curre
     "json_get_bool", "json_get_float", "json_get_int", "json_get_json", "json_get_str", "json_length", "l2_distance",
     "log2", "set_limit", "show_limit", "show_trgm", "similarity", "snowflake_id", "strict_word_similarity", "ulid",
     "unaccent", "uuid_generate_v4", "uuid_v7", "vector_dims", "vector_norm", "word_similarity", NULL};
-static const char *const reserved_functions[] = {"any_value", "highlight", "hybrid", "kalam_document_bytes",
-    "kdb_current_user", "question_to_tsquery", "sequence_state", "similar_to", "try_cast", NULL};
+static const char *const reserved_functions[] = {"any_value", "highlight", "hybrid", "kalam_channel_access",
+    "kalam_channel_send", "kalam_document_bytes", "kdb_current_user", "question_to_tsquery", "sequence_state",
+    "similar_to", "try_cast", NULL};
 static const char *const auth_functions[] = {"actor", "email", "jwt", "role", "uid", NULL};
 
 static const char *const of_vector[] = {

@@ -16,7 +16,7 @@ static bool casts_name(const PgQuery__FuncCall *f) {
 }
 
 /* The parameters of the built-in functions that accept named arguments. A default is an untyped literal. */
-#define NAMED_MAX 7
+#define NAMED_MAX 8
 static const struct named_signature {
     const char *prefix; /* of the names of the functions */
     const char *names[NAMED_MAX + 1], *defaults[NAMED_MAX];
@@ -28,6 +28,9 @@ static const struct named_signature {
     {"jsonb_set_lax", {"jsonb_in", "path", "replacement", "create_if_missing", "null_value_treatment"},
         {NULL, NULL, NULL, "true", "use_json_null"}},
     {"jsonb_set", {"jsonb_in", "path", "replacement", "create_if_missing"}, {NULL, NULL, NULL, "true"}},
+    {"realtime.send", {"payload", "event", "topic", "private"}, {[3] = "true"}},
+    {"realtime.broadcast_changes",
+        {"topic_name", "event_name", "operation", "table_name", "table_schema", "new", "old", "level"}, {[7] = "ROW"}},
 };
 
 /* Creates the parse tree of a string literal that borrows `text`. */

@@ -18,8 +18,10 @@ static const struct feature {
             " net.http_get net.http_post net.http_delete supabase_functions.http_request http http_get http_post "
             "http_put http_patch http_delete http_head http_header ",
             " http pg_net "}},
-    {"broadcasting from SQL", "Subscribe to the changes of a table with postgres_changes.",
-        {" realtime.messages ", " realtime.send realtime.send_binary realtime.broadcast_changes realtime.topic ", ""}},
+    {"Supabase Realtime without the Supabase API",
+        "Set supabase.enabled and restart the server. A cluster that ran version 0.1 also needs CLUSTER UPGRADE.",
+        {" realtime.messages ", "", ""}},
+    {"a binary broadcast", "Encode the bytes as text, and use realtime.send().", {"", " realtime.send_binary ", ""}},
 };
 
 enum kl_rc kl_sql__reject_supabase(

@@ -13,4 +13,14 @@ enum kl_rc kl_sql__reject_supabase(
  * schemas, and for none in the application's own. */
 enum kl_rc kl_sql__reject_supabase_call(struct kl_slice ns, struct kl_slice name, struct kl_err *err);
 
+struct kl_binder;
+struct kl_expr;
+/* Attaches the caller's policies on realtime.messages to `e`, a call of a function with KL_FUNC_CHANNEL. */
+enum kl_rc kl_sql__bind_channel_call(struct kl_binder *b, struct kl_expr *e, struct kl_err *err);
+struct kl_channel_call;
+struct kl_table;
+/* Implements kl_binder.bind_channel_rules. */
+enum kl_rc kl_policy__bind_channel_rules(
+    struct kl_binder *b, struct kl_table *t, struct kl_channel_call *call, struct kl_err *err);
+
 #endif

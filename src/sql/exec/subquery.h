@@ -72,6 +72,10 @@ struct kl_subqueries {
     /* Runs a function whose arguments are in `f`, and which may run queries. Set together with `open`. */
     enum kl_rc (*call)(struct kl_subqueries *s, struct kl_frame *f, size_t n_args, struct kl_eval *ev,
         struct kl_val *ret, struct kl_err *err);
+    /* Tests a row against a filter of the plan in another session. It uses the same snapshot, but none of the cached
+     * results, which depend on the session. Set together with `open`. */
+    enum kl_rc (*test_as)(struct kl_subqueries *s, const struct kl_session *session,
+        const struct kl_policy_filter *filter, const struct kl_val *row, bool *ret, struct kl_err *err);
     int64_t unseen_seq; /* rows at or above this _seq are the statement's own writes and are ignored; 0 ignores none */
     struct kl_sets *sets;       /* owned reference to the subqueries' cached rows, or NULL if none have been loaded */
     struct kl_lookups *lookups; /* lookup state of each subquery; private to subquery.c */

@@ -26,11 +26,15 @@ struct kl_sequence_call {
     /* for KL_SEQUENCE_OF: receives the sequence's name, or nothing if the column has no sequence */
     struct kl_buf *text;
 };
+struct kl_broadcast;
 struct kl_sequence_calls {
     enum kl_rc (*call)(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err);
     /* Implements pg_notify(), which also needs the state of the request. */
     enum kl_rc (*notify)(struct kl_sequence_calls *s, const struct kl_session *session, struct kl_slice channel,
         struct kl_slice payload, struct kl_err *err);
+    /* Adds a broadcast (exec/channel_call.h) that the policies have admitted to the transaction. */
+    enum kl_rc (*broadcast)(struct kl_sequence_calls *s, const struct kl_session *session, const struct kl_broadcast *b,
+        struct kl_err *err);
     /* Checks that the account that logged in may act as `role`, for set_config(). */
     enum kl_rc (*check_role)(struct kl_sequence_calls *s, struct kl_slice role, struct kl_err *err);
 };

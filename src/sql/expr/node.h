@@ -316,6 +316,7 @@ enum kl_func_flag {
     KL_FUNC_COALESCE = 1 << 16,      /* returns the first argument that is not NULL, and skips the others */
     KL_FUNC_LEAST = 1 << 17,         /* distinguishes LEAST from GREATEST */
     KL_FUNC_PADS = 1 << 18,          /* reads the trailing spaces of a CHAR(n) in its first argument */
+    KL_FUNC_CHANNEL = 1 << 19,       /* tests the policies of realtime.messages; see exec/channel_call.h */
 };
 /* Implements a function. No argument is NULL unless the function has KL_FUNC_CALLED_ON_NULL. On entry, *ret is a NULL
  * of the result type. */

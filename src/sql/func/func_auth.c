@@ -48,6 +48,18 @@ enum kl_rc kl_func__auth_role(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
+enum kl_rc kl_func__realtime_topic(KL_FUNC_ARGS) {
+    if (ev->session != NULL && ev->session->channel_topic.len > 0) {
+        *ret = kl_val_text(ev->session->channel_topic);
+    }
+    return KL_OK;
+}
+
+/* The binder replaces this implementation, because those functions need the executor (exec/channel_call.h). */
+enum kl_rc kl_func__unbound_channel_call(KL_FUNC_ARGS) {
+    return kl_fail(err, KL_E_UNSUPPORTED, "%s() can be called only in a query", e->func->name);
+}
+
 static struct kl_slice claims_of(const struct kl_eval *ev) {
     return ev->session != NULL && ev->session->claims.len > 0 ? ev->session->claims : KL_S("{}");
 }
@@ -105,6 +117,9 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     }
     if (name.len > claim_prefix.len && kl_slice_eq(kl_slice_head(name, claim_prefix.len), claim_prefix)) {
         return claim_text(ev, kl_slice_from(name, claim_prefix.len), ret, err);
+    }
+    if (kl_slice_ieq_str(name, "realtime.topic") && ev->session != NULL && ev->session->channel_topic.len > 0) {
+        return kl_func__realtime_topic(e, ev, args, ret, err);
     }
     KL_TRY(reject_request_setting(ev->session, name, err));
 

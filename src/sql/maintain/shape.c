@@ -1,4 +1,5 @@
 /* Recognizes the plans whose results can be maintained. The functions only read the plan. */
+#include "catalog/channel_tables.h"
 #include "catalog/index.h"
 #include "sql/expr/slots.h"
 #include "sql/maintain/internal.h"
@@ -45,7 +46,8 @@ const char *kl_shape__obstacle(const struct kl_plan *plan) {
         reason = step_obstacle(plan->steps[i]);
     }
     for (size_t i = 0; reason == NULL && i < plan->n_subqueries; i++) {
-        reason = table_obstacle(plan->subqueries[i]->table);
+        const struct kl_table *t = plan->subqueries[i]->table;
+        reason = kl_table_is_channel_messages(t) ? "tests the policies of channels" : table_obstacle(t);
     }
     return reason;
 }

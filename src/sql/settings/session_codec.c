@@ -166,7 +166,8 @@ void kl_session_decode(struct kl_reader *in, struct kl_decoded_session *ret) {
     ret->session = (struct kl_session){user, role, actor, actor_role, ns, request_id, client_ip, arrived_us, claims,
         acts_for_all, connection, KL_TIME_DEFAULTS, in_view, view_temporary, in_definer, false /* in_policy */,
         false /* skips_usage */, NULL /* sequences */, agent, cause, reason, NULL /* allowance */,
-        NULL /* links_due_us */, writes_unchanged, ret->connection.settings, 0 /* path_version */, NULL /* clauses */};
+        NULL /* links_due_us */, writes_unchanged, ret->connection.settings, 0 /* path_version */, NULL /* clauses */,
+        KL_SLICE_NONE /* channel_topic */};
 }
 
 void kl_decoded_session_deinit(struct kl_decoded_session *s) {

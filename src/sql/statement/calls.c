@@ -76,8 +76,8 @@ static void examine_call(struct search *x, const PgQuery__FuncCall *f) {
     const struct kl_slice name = kl_pg__slice(kl_pg__string(f->funcname[f->n_funcname - 1]));
     const struct kl_slice qualifier =
         kl_pg__slice(f->n_funcname > 1 ? kl_pg__string(f->funcname[f->n_funcname - 2]) : "");
-    x->may_write |=
-        (kl_sql__func_uses(name, f->n_args) & (KL_USES_SEQUENCE | KL_USES_NOTIFY | KL_USES_STATEMENTS)) != 0;
+    const uint16_t uses = kl_sql__func_uses(name, f->n_args) | kl_sql__func_uses(kl_sql__func_name(f), f->n_args);
+    x->may_write |= (uses & (KL_USES_SEQUENCE | KL_USES_NOTIFY | KL_USES_STATEMENTS)) != 0;
 
     bool exists = is_built_in(f, qualifier, name);
     for (size_t i = 0; i < kl_cat_n_namespaces(x->cat); i++) {

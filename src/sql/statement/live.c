@@ -427,7 +427,7 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
 
     const struct kl_plan *q = plan->query;
     KL_TRY(check_uses(q, err));
-    if (!kl_plan_next_table(q, &(size_t){0})) {
+    if (!kl_plan_next_table(q, &(size_t){0}) && q->n_subqueries == 0) {
         return kl_fail(
             err, KL_E_UNSUPPORTED, "a subscription must read a table; the result of this query can never change");
     }

@@ -1,51 +1,158 @@
 /* Sends committed notifications (channels.h) to the leaders of the other Raft groups, because a listener may be
- * connected to any node. One thread sends them in commit order. A group that is offline misses them. */
+ * connected to any node.
+ *
+ * Each group has a queue, with at most one request in flight. The batches therefore keep their commit order, and a slow
+ * group delays no other. Nothing is sent twice. A group that may have missed a batch is owed a gap, which precedes its
+ * next batches, or is sent by a timer. */
+#include "storage/rpc/group_notifications.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/channels.h"
 
 #include <stdlib.h>
 
-#define TIMEOUT_MS 1000
-#define QUEUED_BYTES ((size_t)64 << 20)
+#define TIMEOUT_MS 2000
+#define QUEUED_BYTES ((size_t)32 << 20) /* for each group; one request carries all of them */
 
-struct broadcast {
+struct queue {
     struct kl_task task;
     struct kl_engine *engine;
-    size_t len;
-    char batches[];
+    uint16_t group;
+    struct kl_buf batches;
+    bool is_sending; /* `task` is queued or running */
+    bool owes_gap;   /* batches that precede those of the queue may be lost */
+    int64_t lost_ms; /* the last time at which that has happened */
 };
 
-static _Atomic size_t queued_bytes;
+struct kl__group_queues {
+    pthread_mutex_t lock; /* protects the queues */
+    struct queue to[KL_RAFT_GROUPS_MAX];
+};
 
-/* Sends the batches to each other group that is online, and frees them. */
-static void send_to_groups(struct kl_task *t) {
-    struct broadcast *b = KL_CONTAINER_OF(t, struct broadcast, task);
-    struct kl__group_request q = {.name = "notify/", .body = kl_slice(b->batches, b->len), .timeout_ms = TIMEOUT_MS};
-    struct kl_buf response = {0};
-    for (; q.group < KL_RAFT_GROUPS_MAX; q.group++) {
-        if (q.group == kl__own_group(b->engine) || !kl__group_is_active(b->engine, q.group)) {
-            continue;
-        }
-        struct kl__group_status status;
-        struct kl_err err;
-        kl__group_status(b->engine, q.group, &status);
-        if (kl__group_is_online(&status) && kl__request_from_group(b->engine, &q, &response, &err) != KL_OK) {
-            kl_log_warn("groups", "could not send notifications: %s", err.msg);
-        }
+static struct kl__group_queues *queues_of(struct kl_engine *e) { return e->replication.peer_pools->group_queues; }
+
+static void record_loss(struct queue *q) {
+    q->owes_gap = true;
+    q->lost_ms = kl_clock_mono_ms();
+}
+
+static bool is_other_group(struct kl_engine *e, uint16_t group) {
+    return group != kl__own_group(e) && kl__group_is_active(e, group);
+}
+
+/* Sends one request, and returns true if the group has confirmed it. */
+static bool send_to_group(struct kl_engine *e, uint16_t group, const struct kl_buf *batches) {
+    struct kl__group_status status;
+    kl__group_status(e, group, &status);
+    if (batches->failed || !kl__group_is_online(&status)) {
+        return false;
     }
-    kl_buf_deinit(&response);
-    queued_bytes -= b->len;
-    free(b);
+
+    const struct kl__group_request q = {
+        .group = group, .name = "notify/", .body = kl_buf_view(batches), .timeout_ms = TIMEOUT_MS};
+    kl_auto_buf response = {0};
+    struct kl_err err;
+    kl_pool_wait_begin();
+    enum kl_rc rc = kl__request_from_group(e, &q, &response, &err);
+    kl_pool_wait_end();
+    if (rc != KL_OK) {
+        kl_log_warn("groups", "could not send notifications: %s", err.msg);
+    }
+    return rc == KL_OK;
+}
+
+/* Sends requests until the queue is empty. */
+static void send_queue(struct kl_task *t) {
+    struct queue *q = KL_CONTAINER_OF(t, struct queue, task);
+    pthread_mutex_t *lock = &queues_of(q->engine)->lock;
+    pthread_mutex_lock(lock);
+    do {
+        kl_auto_buf taken = q->batches, body = {0};
+        if (q->owes_gap) {
+            kl__broadcasts_put_gap(&body, KL_MAX(kl_clock_mono_ms() - q->lost_ms - 1, (int64_t)0));
+        }
+        q->batches = (struct kl_buf){0};
+        q->owes_gap = false;
+        pthread_mutex_unlock(lock);
+
+        kl_buf_slice(&body, kl_buf_view(&taken));
+        bool is_sent = send_to_group(q->engine, q->group, &body);
+        pthread_mutex_lock(lock);
+        q->owes_gap |= !is_sent;
+        if (!is_sent && taken.len > 0) {
+            record_loss(q);
+        }
+    } while (q->batches.len > 0);
+    q->is_sending = false;
+    pthread_mutex_unlock(lock);
+}
+
+/* Posts the task of a queue unless it is already active. The caller holds the lock. */
+static void start_sending(struct kl_engine *e, uint16_t group) {
+    struct queue *q = &queues_of(e)->to[group];
+    if (!q->is_sending) {
+        q->task.run = send_queue;
+        q->engine = e;
+        q->group = group;
+        q->is_sending = kl_pool_post(e->replication.peer_pools->groups, &q->task) == KL_OK;
+    }
 }
 
 void kl__notify_groups(struct kl_engine *e, struct kl_slice batches) {
-    struct broadcast *b = kl_xmalloc(sizeof(*b) + batches.len);
-    *b = (struct broadcast){.task.run = send_to_groups, .engine = e, .len = batches.len};
-    memcpy(b->batches, batches.ptr, batches.len);
-    if (atomic_fetch_add(&queued_bytes, b->len) + b->len > QUEUED_BYTES ||
-        kl_pool_post(e->replication.peer_pools->notifications, &b->task) != KL_OK) {
-        kl_log_warn("groups", "dropped notifications, because too many are waiting for other groups");
-        queued_bytes -= b->len;
-        free(b);
+    struct kl__group_queues *all = queues_of(e);
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (!is_other_group(e, group)) {
+            continue;
+        }
+        struct queue *q = &all->to[group];
+        pthread_mutex_lock(&all->lock);
+        if (q->batches.len + batches.len > QUEUED_BYTES) {
+            kl_log_warn("groups", "dropped notifications, because too many are waiting for group %u", group);
+            kl_buf_deinit(&q->batches);
+            record_loss(q);
+        }
+        kl_buf_slice(&q->batches, batches);
+        start_sending(e, group);
+        pthread_mutex_unlock(&all->lock);
     }
+}
+
+void kl__notify_groups_of_failover(struct kl_engine *e) {
+    struct kl__group_queues *all = queues_of(e);
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (kl__has_other_groups(e) && is_other_group(e, group)) {
+            pthread_mutex_lock(&all->lock);
+            record_loss(&all->to[group]);
+            pthread_mutex_unlock(&all->lock);
+        }
+    }
+    kl__notify_groups_of_gaps(e);
+}
+
+void kl__notify_groups_of_gaps(struct kl_engine *e) {
+    if (e->replication.peer_pools == NULL) {
+        return;
+    }
+    struct kl__group_queues *all = queues_of(e);
+    pthread_mutex_lock(&all->lock);
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (all->to[group].owes_gap) {
+            start_sending(e, group);
+        }
+    }
+    pthread_mutex_unlock(&all->lock);
+}
+
+struct kl__group_queues *kl__group_queues_new(void) {
+    struct kl__group_queues *all = kl_xcalloc(1, sizeof(*all));
+    pthread_mutex_init(&all->lock, NULL);
+    return all;
+}
+
+void kl__group_queues_free(struct kl__group_queues *all) {
+    for (size_t i = 0; i < KL_LEN(all->to); i++) {
+        kl_buf_deinit(&all->to[i].batches);
+    }
+    pthread_mutex_destroy(&all->lock);
+    free(all);
 }

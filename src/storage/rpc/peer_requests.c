@@ -1,6 +1,7 @@
 /* Requests to the leader and to other nodes. See peer_requests.h. */
 #include "storage/rpc/peer_requests.h"
 #include "raft/members.h"
+#include "storage/rpc/group_notifications.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,6 +17,9 @@ struct kl__peer_pools *kl__peer_pools_new(int64_t leader_ms) {
     struct kl__peer_pools *p = kl_xcalloc(1, sizeof(*p));
     p->leader_ms = leader_ms;
     p->notifications = kl_pool_new(&(struct kl_pool_options){.name = "notes", .threads = 1, .capacity = 16384});
+    p->groups = kl_pool_new(
+        &(struct kl_pool_options){.name = "groups", .threads = 1, .spare = 16, .capacity = KL_RAFT_GROUPS_MAX});
+    p->group_queues = kl__group_queues_new();
     p->topics = kl_pool_new(&(struct kl_pool_options){.name = "consumers", .threads = 8, .capacity = 16384});
     p->lists = kl_pool_new(&(struct kl_pool_options){.name = "lists", .threads = 2, .capacity = 64});
     p->calls = kl_pool_new(&(struct kl_pool_options){.name = "calls", .threads = 8, .capacity = 16384});
@@ -32,6 +36,7 @@ void kl__peer_pools_stop(struct kl__peer_pools *p) {
         kl_pool_stop(p->lists);
         kl_pool_stop(p->topics);
         kl_pool_stop(p->notifications);
+        kl_pool_stop(p->groups);
     }
 }
 
@@ -42,6 +47,8 @@ void kl__peer_pools_free(struct kl__peer_pools *p) {
         kl_pool_free(p->lists);
         kl_pool_free(p->topics);
         kl_pool_free(p->notifications);
+        kl_pool_free(p->groups);
+        kl__group_queues_free(p->group_queues);
         free(p);
     }
 }

@@ -9,10 +9,11 @@
 /* Thread pools for work that waits for other nodes. Each kind of work has its own pool, so that it delays neither
  * queries nor the other kinds. */
 struct kl__peer_pools {
-    struct kl_pool *notifications, *topics, *lists, *calls, *uploads;
-    _Atomic int64_t timed_out_ns[9]; /* for each member's slot, when kl__peer_call last timed out, or 0 */
-    int64_t leader_ms;               /* how long a request waits for a leader */
-    _Atomic int64_t end_ns;          /* during shutdown, the deadline for all requests (monotonic clock); otherwise 0 */
+    struct kl_pool *notifications, *topics, *lists, *calls, *uploads, *groups;
+    struct kl__group_queues *group_queues; /* the notifications that the pool `groups` sends; owned */
+    _Atomic int64_t timed_out_ns[9];       /* for each member's slot, when kl__peer_call last timed out, or 0 */
+    int64_t leader_ms;                     /* how long a request waits for a leader */
+    _Atomic int64_t end_ns; /* during shutdown, the deadline for all requests (monotonic clock); otherwise 0 */
 };
 /* Creates the pools. leader_ms is how long a request waits for a leader. Free the result with kl__peer_pools_free. */
 struct kl__peer_pools *kl__peer_pools_new(int64_t leader_ms);

@@ -92,6 +92,7 @@ static void apply_bytes(struct session *s) {
     s->lacks_log = false;
     if (s->rc == KL_OK && !s->begun) {
         kl_topic_log_forget_leases(e->topics);
+        kl__broadcasts_report_gap(e); /* no session has carried the notifications before this one */
         s->begun = true;
     }
     while (s->rc == KL_OK && next_record(&rest, &r) && !(s->lacks_log = r.index > e->replication.applied.index)) {

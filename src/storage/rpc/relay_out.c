@@ -10,6 +10,7 @@
 #include "base/fault.h"
 #include "raft/bulk.h"
 #include "raft/members.h"
+#include "storage/rpc/group_notifications.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/channels.h"
 #include "storage/writer/relay.h"
@@ -94,6 +95,11 @@ static void add_record(
 void kl__relay_send(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body) {
     struct kl__relay_out *o = e->replication.relay_out;
     bool is_row_change = shard != KL_SHARD_META;
+    /* A notification must not overtake earlier commits, which may have revoked the access of a recipient. */
+    uint64_t index = is_row_change ? e->replication.applied.index : 0;
+    if (kind == KL__RELAY_NOTIFY) {
+        index = e->replication.committed_index;
+    }
     pthread_mutex_lock(&o->lock);
     if (o->leads) {
         /* message leases do not advance the record number, because reads on followers do not wait for them */
@@ -101,7 +107,7 @@ void kl__relay_send(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shar
     }
     for (struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
         if (o->leads && s->id != 0 && (!is_row_change || shard < s->copied)) {
-            add_record(o, s, kind, is_row_change ? e->replication.applied.index : 0, body);
+            add_record(o, s, kind, index, body);
         }
     }
     pthread_mutex_unlock(&o->lock);
@@ -278,6 +284,11 @@ void kl__relay_set_term(struct kl_engine *e, uint64_t term) {
     kl_raft_set_relay_copy(o->cluster, copy_term, term != 0 ? INT64_MAX : kl_clock_mono_ms());
     kl__streams_set_leader(e, term != 0);
     kl__relay_restart(e);
+    if (term != 0) {
+        e->replication.committed_index = e->replication.applied.index;
+        kl__broadcasts_report_gap(e);
+        kl__notify_groups_of_failover(e);
+    }
 }
 
 /* Finds a possible successor of this leader that has not confirmed a complete copy of the relayed state. Returns false

@@ -46,8 +46,6 @@ enum kl_rc kl__wait_for_move(struct kl_engine *e, int64_t *since_ms, struct kl_e
 enum kl_rc kl__request_from_owner(struct kl_engine *e, uint16_t shard, const struct kl_peer_source *kind,
     struct kl_slice body, struct kl_buf *response, struct kl_err *err);
 
-/* Copies batches of committed notifications, and sends them to the other groups in the background. */
-void kl__notify_groups(struct kl_engine *e, struct kl_slice batches);
 extern const struct kl_peer_source kl__notify_service;
 
 #endif

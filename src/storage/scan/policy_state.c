@@ -35,11 +35,34 @@ static enum kl_rc open_subquery(struct kl_subqueries *s, const struct kl_subquer
     return kl__open_path(g->engine, &scan, path, ev, NULL, ret, err);
 }
 
+/* Implements kl_subqueries.test_as. */
+static enum kl_rc test_as(struct kl_subqueries *s, const struct kl_session *session,
+    const struct kl_policy_filter *filter, const struct kl_val *row, bool *ret, struct kl_err *err) {
+    const struct kl_policy_state *g = KL_CONTAINER_OF(s, struct kl_policy_state, subqueries);
+    struct kl_eval ev = g->ev;
+    ev.session = session;
+    ev.row = row;
+    struct kl_policy_state own;
+    kl_policy_state_init(&own, g->engine, s->plan, &ev);
+    own.base_scan = g->base_scan;
+    own.uses_shared_batch = g->uses_shared_batch;
+    own.writer = g->writer;
+    own.charge = g->charge;
+    own.subqueries.unseen_seq = s->unseen_seq;
+
+    ev = own.ev;
+    enum kl_rc rc = kl_policy_filter_test(filter, &ev, ret, err);
+    kl_policy_state_deinit(&own);
+    return rc;
+}
+
 void kl_policy_state_init(
     struct kl_policy_state *g, struct kl_engine *e, const struct kl_plan *plan, struct kl_eval *ev) {
     ev->subqueries = &g->subqueries;
     *g = (struct kl_policy_state){
-        .subqueries = {.plan = plan, .open = open_subquery, .call = kl__policy_call}, .engine = e, .ev = *ev};
+        .subqueries = {.plan = plan, .open = open_subquery, .call = kl__policy_call, .test_as = test_as},
+        .engine = e,
+        .ev = *ev};
     g->charge = ev->arena != NULL ? ev->arena->charge : NULL;
     g->ev.arena = &g->arena;
     g->ev.sets = NULL;

@@ -1,20 +1,37 @@
 /* Notifications on channels with arbitrary names. See channels.h. */
 #include "storage/writer/channels.h"
+#include "base/limiter.h"
+#include "sql/exec/channel_call.h"
 #include "sql/exec/trigger_depth.h"
 #include "storage/writer/relay.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #define PAYLOAD_BYTES_MAX 7999 /* as in PostgreSQL */
 #define BATCH_BYTES_MAX ((size_t)1 << 20)
 #define BACKENDS KL_S("\x01") /* the account of the backend channels, which is not a valid user ID */
+#define REALTIME KL_S("\x02") /* the same for broadcasts */
 
-enum channel_set { BACKEND_CHANNELS = 'b', OWN_CHANNELS = 'o' };
+/* Limits on broadcasts. An untrusted sender pays a unit for each broadcast, each KB and each RECIPIENTS_PER_UNIT. */
+#define UNITS_PER_SEC 1000
+#define TRANSACTION_UNITS_MAX 4000
+#define RECIPIENTS_PER_UNIT 20
+#define UNTRUSTED_BYTES_MAX ((size_t)2 << 20) /* in one transaction */
+#define TRUSTED_BYTES_MAX ((size_t)16 << 20)
+#define BACKLOG_BYTES_MAX ((int64_t)8 << 20) /* trusted senders wait while this node has more to deliver */
+#define BACKLOG_POLL_US 2000
+#define SENDER_DIGITS 16
+
+enum channel_set { BACKEND_CHANNELS = 'b', OWN_CHANNELS = 'o', BROADCASTS = 'r' };
 
 struct kl__channels {
     pthread_mutex_t lock;
     struct kl_map accounts; /* maps an account to its first listener; protected by lock */
     void (*relay)(struct kl_engine *e, const struct kl_buf *batches); /* NULL outside a cluster */
+    struct kl_limiter *senders;    /* the budgets of untrusted senders of broadcasts */
+    _Atomic int64_t backlog_bytes; /* see kl_engine_count_broadcasts */
 };
 
 struct kl_channel_listener {
@@ -24,7 +41,7 @@ struct kl_channel_listener {
     void *ctx;
     struct kl__channels *all;
     struct kl_loop *loop;
-    struct kl_slice account; /* BACKENDS or `actor` */
+    struct kl_slice account; /* BACKENDS, REALTIME or `actor` */
     enum kl_role role;
     char actor[];
 };
@@ -65,21 +82,44 @@ bool kl_next_notification(struct kl_slice *notifications, struct kl_slice *ret_c
     return take_field(notifications, ret_channel) && take_field(notifications, ret_payload);
 }
 
+/* Adds a batch to the pending commit of a writer thread, or changes nothing. */
+static enum kl_rc append_batch(struct kl__writer *w, const struct kl_buf *batch, struct kl_err *err) {
+    const size_t before = w->notifications.len;
+    kl_buf_lstr(&w->notifications, kl_buf_view(batch));
+    if (batch->failed || w->notifications.failed) {
+        w->notifications.len = before;
+        w->notifications.failed = false;
+        return kl_fail(err, KL_E_OVERLOADED, "too many notifications are pending; try again");
+    }
+    w->bytes += batch->len;
+    return KL_OK;
+}
+
 /* ---- listeners ---- */
 
 struct kl__channels *kl__channels_new(void) {
     struct kl__channels *all = kl_xcalloc(1, sizeof(*all));
     pthread_mutex_init(&all->lock, NULL);
     kl_map_init(&all->accounts);
+    all->senders = kl_limiter_new(&(struct kl_limiter_options){.per_sec = UNITS_PER_SEC});
     return all;
 }
 
 void kl__channels_free(struct kl__channels *all) {
     if (all != NULL) {
         kl_map_deinit(&all->accounts);
+        kl_limiter_free(all->senders);
         pthread_mutex_destroy(&all->lock);
         free(all);
     }
+}
+
+static struct kl_channel_listener *add_listener(struct kl_channel_listener *l) {
+    pthread_mutex_lock(&l->all->lock);
+    l->next = kl_map_get(&l->all->accounts, l->account);
+    kl_map_put(&l->all->accounts, l->account, l);
+    pthread_mutex_unlock(&l->all->lock);
+    return l;
 }
 
 struct kl_channel_listener *kl_engine_listen(
@@ -90,12 +130,15 @@ struct kl_channel_listener *kl_engine_listen(
     l->actor[s->actor.len] = '\0';
     l->account = is_backend(s) ? BACKENDS : kl_slice_str(l->actor);
     l->role = s->actor_role;
+    return add_listener(l);
+}
 
-    pthread_mutex_lock(&l->all->lock);
-    l->next = kl_map_get(&l->all->accounts, l->account);
-    kl_map_put(&l->all->accounts, l->account, l);
-    pthread_mutex_unlock(&l->all->lock);
-    return l;
+struct kl_channel_listener *kl_engine_listen_to_broadcasts(
+    struct kl_engine *e, struct kl_loop *loop, kl_notifications_fn *receive, void *ctx) {
+    struct kl_channel_listener *l = kl_xcalloc(1, sizeof(*l) + 1);
+    *l = (struct kl_channel_listener){
+        .refs = 1, .receive = receive, .ctx = ctx, .all = e->channels, .loop = loop, .account = REALTIME};
+    return add_listener(l);
 }
 
 void kl_engine_unlisten(struct kl_channel_listener *l) {
@@ -174,6 +217,154 @@ void kl__notifications_deliver(struct kl_engine *e, struct kl_slice batches) {
     pthread_mutex_unlock(&e->channels->lock);
 }
 
+/* ---- broadcasts ---- */
+
+static bool is_trusted(const struct kl_session *s) { return s->agent == NULL && kl_auth_bypasses_policies(s); }
+
+/* Returns kl_broadcast.sender. Visitors without a login differ by their address. */
+static uint64_t sender_of(const struct kl_session *s) {
+    const struct kl_slice name = s->role == KL_ROLE_ANONYMOUS ? s->client_ip : s->user;
+    return is_trusted(s) ? 0 : kl_slice_hash(name) | 1;
+}
+
+/* Decodes the channel of a broadcast. A gap, or an invalid channel from another node, leaves the topic empty. */
+static void decode_channel(struct kl_slice channel, struct kl_broadcast *ret) {
+    char digits[SENDER_DIGITS + 1] = {0};
+    struct kl_reader r;
+    kl_reader_init(&r, channel);
+    ret->is_private = kl_read_u8(&r) != '0';
+    const struct kl_slice sender = kl_read_bytes(&r, SENDER_DIGITS);
+    ret->origin = kl_read_bytes(&r, (uint8_t)(kl_read_u8(&r) - 1));
+    if (!r.failed) {
+        ret->sender = strtoull(memcpy(digits, sender.ptr, SENDER_DIGITS), NULL, 16);
+        ret->topic = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
+    }
+}
+
+bool kl_next_broadcast(struct kl_slice *notifications, struct kl_broadcast *ret) {
+    struct kl_slice channel;
+    *ret = (struct kl_broadcast){0};
+    if (!kl_next_notification(notifications, &channel, &ret->message)) {
+        return false;
+    }
+    decode_channel(channel, ret);
+    return true;
+}
+
+void kl_engine_count_broadcasts(struct kl_engine *e, int64_t bytes) { e->channels->backlog_bytes += bytes; }
+
+void kl_engine_charge_recipients(struct kl_engine *e, uint64_t sender, size_t n) {
+    if (sender != 0 && n >= RECIPIENTS_PER_UNIT) {
+        kl_limiter_charge(e->channels->senders, kl_slice(&sender, sizeof(sender)), (uint32_t)(n / RECIPIENTS_PER_UNIT),
+            kl_clock_mono_ns());
+    }
+}
+
+bool kl__broadcast_must_wait(struct kl_engine *e, const struct kl_session *s) {
+    return is_trusted(s) && e->channels->backlog_bytes > BACKLOG_BYTES_MAX;
+}
+
+enum kl_rc kl__broadcast_wait(
+    struct kl_engine *e, const struct kl_session *s, const struct kl_deadline *until, struct kl_err *err) {
+    enum kl_rc rc = KL_OK;
+    kl_pool_wait_begin();
+    while (rc == KL_OK && kl__broadcast_must_wait(e, s)) {
+        usleep(BACKLOG_POLL_US);
+        rc = kl_deadline_check(until, err);
+    }
+    kl_pool_wait_end();
+    return rc;
+}
+
+static enum kl_rc fail_too_many(const char *limit, struct kl_err *err) {
+    kl_fail(err, KL_E_TOO_LARGE, "the broadcasts of a transaction exceed the limit of %s", limit);
+    kl_err_hint(err, "Change fewer rows in each transaction, or send smaller payloads.");
+    return KL_E_TOO_LARGE;
+}
+
+enum kl_rc kl__broadcast_add(
+    struct kl__writer *own, const struct kl_session *s, const struct kl_broadcast *b, struct kl_err *err) {
+    struct kl_buf *batch = &own->notifications;
+    KL_ASSERT(own->kind == KL__PRIVATE && b->origin.len < UINT8_MAX);
+    if (batch->len == 0) {
+        put_field(batch, s->actor);
+    }
+    kl_buf_printf(batch, "%c%d%016" PRIx64, BROADCASTS, b->is_private, sender_of(s));
+    kl_buf_u8(batch, (uint8_t)(b->origin.len + 1));
+    kl_buf_slice(batch, b->origin);
+    put_field(batch, b->topic);
+    put_field(batch, b->message);
+    if (batch->failed || batch->len > (is_trusted(s) ? TRUSTED_BYTES_MAX : UNTRUSTED_BYTES_MAX)) {
+        return fail_too_many(is_trusted(s) ? "16 MB" : "2 MB", err);
+    }
+    return KL_OK;
+}
+
+static void begin_broadcasts(struct kl_buf *batch) {
+    put_field(batch, REALTIME);
+    kl_buf_u8(batch, 0);
+    put_field(batch, KL_S(""));
+}
+
+void kl__broadcasts_put_gap(struct kl_buf *batches, int64_t age_ms) {
+    kl_auto_buf batch = {0};
+    begin_broadcasts(&batch);
+    put_field(&batch, KL_S(""));
+    kl_buf_printf(&batch, "%" PRId64, age_ms);
+    kl_buf_u8(&batch, 0);
+    kl_buf_lstr(batches, kl_buf_view(&batch));
+}
+
+void kl__broadcasts_report_gap(struct kl_engine *e) {
+    kl_auto_buf batches = {0};
+    kl__broadcasts_put_gap(&batches, 0);
+    kl__notifications_deliver(e, kl_buf_view(&batches));
+}
+
+/* Charges an untrusted sender for a transaction. It may overdraw a budget that is not empty, so that a large
+ * transaction succeeds when it is repeated. */
+static enum kl_rc charge_sender(struct kl_engine *e, uint64_t sender, size_t units, struct kl_err *err) {
+    const struct kl_slice key = kl_slice(&sender, sizeof(sender));
+    const int64_t now_ns = kl_clock_mono_ns();
+    if (units > TRANSACTION_UNITS_MAX) {
+        return fail_too_many("4000 messages", err);
+    }
+    if (!kl_limiter_take(e->channels->senders, key, now_ns)) {
+        return kl_fail(err, KL_E_RATE_LIMIT, "the caller has exceeded its rate limit for broadcasts");
+    }
+    kl_limiter_charge(e->channels->senders, key, (uint32_t)units - 1, now_ns);
+    return KL_OK;
+}
+
+/* Adds the transaction's broadcasts to the pending commit. The budget is checked here, because an exception handler
+ * could hide an earlier error, and a statement that restarts must pay only once. */
+static enum kl_rc add_broadcasts(struct kl__writer *w, const struct kl__writer *own, struct kl_err *err) {
+    struct kl_slice rest = kl_buf_view(&own->notifications), actor, channel, payload;
+    kl_auto_buf batch = {0};
+    uint64_t payer = 0;
+    size_t units = 0;
+    for (take_field(&rest, &actor); kl_next_notification(&rest, &channel, &payload);) {
+        if (channel.ptr[0] != BROADCASTS) {
+            continue;
+        }
+        if (batch.len == 0) {
+            begin_broadcasts(&batch);
+        }
+        put_field(&batch, kl_slice_from(channel, 1));
+        put_field(&batch, payload);
+
+        struct kl_broadcast b = {0};
+        decode_channel(kl_slice_from(channel, 1), &b);
+        payer = b.sender != 0 ? b.sender : payer;
+        units += b.sender != 0 ? 1 + payload.len / 1024 : 0;
+    }
+    if (batch.len == 0) {
+        return KL_OK;
+    }
+    KL_TRY(payer != 0 ? charge_sender(w->engine, payer, units, err) : KL_OK);
+    return append_batch(w, &batch, err);
+}
+
 /* ---- transactions ---- */
 
 enum kl_rc kl__notification_add(struct kl__writer *own, const struct kl_session *s, struct kl_slice channel,
@@ -236,12 +427,12 @@ static enum kl_rc add_batch(struct kl__writer *w, const struct kl__writer *own, 
     if (!take_field(&rest, &sender)) {
         return KL_OK;
     }
-    struct kl_buf distinct = {0};
+    kl_auto_buf distinct = {0};
     put_field(&distinct, set == BACKEND_CHANNELS ? BACKENDS : sender);
     kl_buf_u8(&distinct, a->min_role);
     put_field(&distinct, a->owner);
 
-    struct kl_map seen;
+    kl_auto_map seen;
     kl_map_init(&seen);
     while (kl_next_notification(&rest, &channel, &payload)) {
         struct kl_slice both = kl_slice(channel.ptr + 1, channel.len + payload.len);
@@ -249,20 +440,12 @@ static enum kl_rc add_batch(struct kl__writer *w, const struct kl__writer *own, 
             put_field(&distinct, both);
         }
     }
-    if (seen.count > 0) {
-        kl_buf_lstr(&w->notifications, kl_buf_view(&distinct));
-        w->bytes += distinct.len;
-    }
-
-    bool failed = distinct.failed || w->notifications.failed;
-    w->notifications.failed = false;
-    kl_map_deinit(&seen);
-    kl_buf_deinit(&distinct);
-    return failed ? kl_fail(err, KL_E_OVERLOADED, "too many notifications are pending; try again") : KL_OK;
+    return seen.count > 0 ? append_batch(w, &distinct, err) : KL_OK;
 }
 
 enum kl_rc kl__notifications_commit(
     struct kl__writer *w, const struct kl__writer *own, const struct kl__audience *a, struct kl_err *err) {
+    KL_TRY(add_broadcasts(w, own, err));
     KL_TRY(add_batch(w, own, BACKEND_CHANNELS, a, err));
     return add_batch(w, own, OWN_CHANNELS, &(struct kl__audience){0}, err);
 }

@@ -5,8 +5,15 @@
  * delivers them after the commit, in one batch for each set of channels. The relay carries batches to followers.
  * Nothing is stored.
  *
- *     collected   sender | 0 | for each notification: 'b' (backend) or 'o' (own) | channel | 0 | payload | 0
- *     batch       account | 0 | minimum role u8 | owner | 0 | for each notification: channel | 0 | payload | 0 */
+ *     collected   sender | 0 | for each notification: 'b' (backend), 'o' (own) or 'r' | channel | 0 | payload | 0
+ *     batch       account | 0 | minimum role u8 | owner | 0 | for each notification: channel | 0 | payload | 0
+ *
+ * The broadcasts of Supabase's channels (sql/exec/channel_call.h) are notifications of a third set, 'r', which only the
+ * server receives. Equal ones are not merged. If a node may have missed some, it receives a *gap*, which is a
+ * notification with an empty channel. Its payload is the time since the last possible loss, in decimal milliseconds.
+ *
+ *     channel of a broadcast   '1' (private) or '0' | sender, as 16 hexadecimal digits | length of origin + 1, u8 |
+ *                              origin | topic */
 #ifndef KL_STORAGE_WRITER_CHANNELS_H
 #define KL_STORAGE_WRITER_CHANNELS_H
 
@@ -28,11 +35,34 @@ void kl_engine_unlisten(struct kl_channel_listener *l);
 /* Consumes the first of the notifications. Returns false if none is left. */
 bool kl_next_notification(struct kl_slice *notifications, struct kl_slice *ret_channel, struct kl_slice *ret_payload);
 
+struct kl_broadcast;
+/* Works like kl_engine_listen for all broadcasts. */
+struct kl_channel_listener *kl_engine_listen_to_broadcasts(
+    struct kl_engine *e, struct kl_loop *loop, kl_notifications_fn *receive, void *ctx);
+/* Consumes the first of the broadcasts, which is a gap if its topic is empty. Returns false if none is left. */
+bool kl_next_broadcast(struct kl_slice *notifications, struct kl_broadcast *ret);
+/* Adds to the bytes of trusted senders' broadcasts that listeners still hold. Those senders wait if there are many. */
+void kl_engine_count_broadcasts(struct kl_engine *e, int64_t bytes);
+/* Counts the recipients of a broadcast toward the budget of its sender. */
+void kl_engine_charge_recipients(struct kl_engine *e, uint64_t sender, size_t n);
+
 struct kl__channels *kl__channels_new(void);      /* Creates an empty registry of listeners. */
 void kl__channels_free(struct kl__channels *all); /* Frees the registry. Accepts NULL. */
 /* Checks a notification, and adds it to the transaction of the private writer `own`. */
 enum kl_rc kl__notification_add(struct kl__writer *own, const struct kl_session *s, struct kl_slice channel,
     struct kl_slice payload, struct kl_err *err);
+/* Returns true if the session is trusted, and must let this node deliver earlier broadcasts before it adds one. */
+bool kl__broadcast_must_wait(struct kl_engine *e, const struct kl_session *s);
+/* Blocks in the query pool until that is no longer the case, or until the deadline. */
+enum kl_rc kl__broadcast_wait(
+    struct kl_engine *e, const struct kl_session *s, const struct kl_deadline *until, struct kl_err *err);
+/* Adds a broadcast to the transaction of the private writer `own`. An untrusted sender pays for it at the commit. */
+enum kl_rc kl__broadcast_add(
+    struct kl__writer *own, const struct kl_session *s, const struct kl_broadcast *b, struct kl_err *err);
+/* Appends a length-prefixed batch that contains only a gap. */
+void kl__broadcasts_put_gap(struct kl_buf *batches, int64_t age_ms);
+/* Delivers a gap to the listeners on this node. Any thread. */
+void kl__broadcasts_report_gap(struct kl_engine *e);
 /* The listeners on backend channels that may receive a transaction's notifications. It starts zeroed. */
 struct kl__audience {
     enum kl_role min_role;

@@ -103,6 +103,7 @@ enum kl_rc kl__replicate_end(struct kl_engine *e, const struct kl_commit *commit
     }
     if (rc == KL_OK) {
         e->replication.applied = at;
+        e->replication.committed_index = at.index;
     } else {
         kl__due_after_commit(e, commits, n, false);
     }

@@ -54,9 +54,10 @@ struct kl__engine_archive {
 
 /* This node's position and role in a cluster. */
 struct kl__engine_replication {
-    _Atomic int64_t last_seq;   /* highest committed _seq; maintained only in a cluster */
-    struct kl_position applied; /* last log entry applied to the store; writer 0 only */
-    bool leads;                 /* this node is the leader, as last reported by the cluster; writer 0 only */
+    _Atomic int64_t last_seq;         /* highest committed _seq; maintained only in a cluster */
+    struct kl_position applied;       /* last log entry applied to the store; writer 0 only */
+    _Atomic uint64_t committed_index; /* on the leader, a copy of applied.index for other threads */
+    bool leads;                       /* this node is the leader, as last reported by the cluster; writer 0 only */
     bool broken; /* the store is no longer a valid replica, and the server is shutting down; writer 0 only */
     /* the process has been signaled to exit because this node can no longer take part in the cluster */
     _Atomic bool out_of_cluster;

@@ -6,6 +6,7 @@
 #include "catalog/account_table.h"
 #include "catalog/allow_list.h"
 #include "catalog/bucket_tables.h"
+#include "catalog/channel_tables.h"
 #include "catalog/cron_tables.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
@@ -35,6 +36,10 @@ static const char drop_empty_buckets[] =
     "    DROP TABLE storage.objects; DROP TABLE storage.buckets;\n"
     "  END IF;\n"
     "END IF; END$$";
+static const char drop_empty_messages[] =
+    ";\nDO $$BEGIN IF to_regclass('realtime.messages') IS NOT NULL THEN\n"
+    "  IF NOT EXISTS (SELECT 1 FROM realtime.messages) THEN DROP TABLE realtime.messages; END IF;\n"
+    "END IF; END$$";
 
 /* Adds a namespace with its options. The namespaces "default" and "dba" exist on every server. */
 static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
@@ -48,6 +53,9 @@ static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
     }
     if (strcmp(ns->name, KL_BUCKET_NAMESPACE) == 0 && kl_cat_has_buckets(d->cat)) {
         kl_buf_puts(d->text, drop_empty_buckets);
+    }
+    if (strcmp(ns->name, KL_REALTIME_NAMESPACE) == 0 && kl_cat_channel_messages(d->cat) != NULL) {
+        kl_buf_puts(d->text, drop_empty_messages);
     }
 
     struct kl_json_walk options;

@@ -213,7 +213,7 @@ test('users cannot read the table, and nobody can change more than its metadata'
 test("a trigger that reaches a missing function is rejected if that is Supabase's, and otherwise warns", async () => {
   await root.all(`CREATE SHARED TABLE announced (id INT PRIMARY KEY, body TEXT);
     CREATE FUNCTION relay(body TEXT) RETURNS void LANGUAGE plpgsql AS $$
-      BEGIN PERFORM realtime.send(to_jsonb(body), 'message', 'room', false); END $$`);
+      BEGIN PERFORM realtime.send_binary(body::bytea, 'message', 'room', false); END $$`);
   const create =
     'CREATE OR REPLACE TRIGGER announce AFTER INSERT ON announced FOR EACH ROW EXECUTE FUNCTION announce()';
   const defineWith = (call: string) =>
@@ -222,7 +222,6 @@ test("a trigger that reaches a missing function is rejected if that is Supabase'
 
   for (const [call, name] of [
     ['relay(NEW.body)', /realtime\.send/],
-    ["realtime.broadcast_changes('room', TG_OP, TG_OP, TG_TABLE_NAME, TG_TABLE_SCHEMA, NEW, OLD)", /broadcast_changes/],
     ["net.http_post(url := 'https://example.org', body := to_jsonb(NEW))", /http_post/],
     ['FROM created_later(), storage.search(NEW.body)', /storage\.search/],
   ] as const) {

@@ -11,6 +11,7 @@ import { Streams } from '../lib/durable.js';
 import { reference, storedName, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
+import { enter } from '../lib/private_channels.js';
 import { FakeProvider, tokenClient } from '../lib/providers.js';
 import { eventually, sleep } from '../lib/random.js';
 import { openSocket } from '../lib/realtime.js';
@@ -185,6 +186,37 @@ const connections: Record<string, Kind<Connection>> = {
           { ...bearer(secretKey), apikey: secretKey },
         );
       return { write, received: () => JSON.stringify(socket.messages) };
+    },
+  },
+  'channel that is private': {
+    covers: [],
+    async open({ user, key }) {
+      const { socket } = await enter(server, user, `${key}`);
+      cleanups.push(() => socket.ws.terminate());
+      const write = (text: string) => root(`SELECT realtime.send('"${text}"', 'e', '${key}')`);
+      return { write, received: () => JSON.stringify(socket.messages) };
+    },
+  },
+  'channel that is private, with presences': {
+    covers: [],
+    async open({ user, key }) {
+      const { socket } = await enter(server, user, `${key}`, { presence: {} });
+      const sender = await openSocket(server, `apikey=${secretKey}`);
+      cleanups.push(() => [socket, sender].forEach(({ ws }) => ws.terminate()));
+      await sender.find('ref', sender.send('phx_join', { config: { private: true } }, `${key}`));
+      const track = (text: string) => sender.send('presence', { event: 'track', payload: { text } }, `${key}`);
+      return { write: (text) => sender.find('ref', track(text)), received: () => JSON.stringify(socket.messages) };
+    },
+  },
+  'channel that is private, as a sender': {
+    covers: [],
+    async open({ user, key }) {
+      const { socket } = await enter(server, user, `${key}`);
+      const receiver = await openSocket(server, `apikey=${secretKey}`);
+      cleanups.push(() => [socket, receiver].forEach(({ ws }) => ws.terminate()));
+      await receiver.find('ref', receiver.send('phx_join', { config: { private: true } }, `${key}`));
+      const write = async (text: string) => socket.send('broadcast', { event: 'e', payload: { text } }, `${key}`);
+      return { write, received: () => JSON.stringify(receiver.messages) };
     },
   },
   events: {
@@ -559,6 +591,7 @@ before(async () => {
     CREATE SHARED TABLE notes (id INT PRIMARY KEY, org TEXT, body TEXT, content DOCUMENT);
     CREATE POLICY see ON notes USING (org = auth.jwt() -> 'app_metadata' ->> 'org'
       AND id IN (SELECT note FROM members WHERE member = current_user_id()));
+    CREATE POLICY see ON realtime.messages USING (EXISTS (SELECT FROM notes WHERE id = realtime.topic()::int));
     CREATE USER TABLE own (id INT PRIMARY KEY, content FILE);
     CREATE USER TABLE lines (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), line TEXT);
     CREATE SHARED TABLE large (id INT PRIMARY KEY, content FILE);

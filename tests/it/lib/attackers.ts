@@ -199,6 +199,28 @@ export function attackShared(target: Target, caller: Caller, counts: Record<stri
     () => join('honest', {}),
     () => flood,
   );
+
+  // The account may send to the private topic "open", on which the honest user listens, but not to "honest".
+  const trespass = [join('honest', { private: true, presence: {} }), ...flood];
+  onSocket(
+    'private trespasses',
+    100,
+    () => undefined,
+    () => trespass,
+  );
+  const privateFlood = flood.map((text) => text.replace('realtime:honest', 'realtime:open'));
+  onSocket(
+    'private floods',
+    100,
+    () => join('open', { private: true }),
+    () => privateFlood,
+  );
+  void repeat('floods from SQL', 50, () => post(target, caller, '/rest/v1/rpc/shout', { topic: 'open' }));
+  void repeat('forged broadcasts', 200, async () => {
+    await post(target, caller, '/rest/v1/rpc/shout', { topic: 'honest' });
+    const messages = [{ topic: 'honest', event: 'forged', private: true }];
+    return post(target, caller, '/realtime/v1/api/broadcast', { messages });
+  });
 }
 
 /** Runs the other attacks of one caller until the process ends. */

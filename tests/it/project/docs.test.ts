@@ -67,7 +67,9 @@ describe('documentation examples', { concurrency: false }, () => {
     found += texts.length;
     if (texts.length > 0) {
       test(`${path} (${texts.length})`, async () => {
-        const server = await Server.start({ config: path.endsWith('from-supabase.md') ? supabaseConfig : {} });
+        const server = await Server.start({
+          config: /(from-supabase|private-channels)\.md$/.test(path) ? supabaseConfig : {},
+        });
         try {
           if (path in SCHEMAS) {
             await server.root().all(readFileSync(join(root, SCHEMAS[path]), 'utf8'));

@@ -283,7 +283,7 @@ test('unauthorized and unsupported joins are rejected', async () => {
     await assert.rejects(watch(ada, 'plain', options), reason, JSON.stringify(options));
   }
   await assert.rejects(watch(backend, 'own'), /Permission denied/);
-  await assert.rejects(join(ada.channel('secret', { config: { private: true } })), /private channels/);
+  await assert.rejects(join(ada.channel('secret', { config: { private: true } })), /no policy of realtime.messages/);
   await assert.rejects(openSocket(server, 'apikey=wrong'), /401/);
   await assert.rejects(openSocket(server, `apikey=${publishableKey}&vsn=3.0.0`), /400/);
 

@@ -101,10 +101,10 @@ for (const name of Object.keys(deployments)) {
 }
 
 test('private, binary, oversized and unauthorized messages are rejected', () =>
-  deploy('one server', async ([client, , backend], [server]) => {
+  deploy('one server', async ([client, outsider], [server]) => {
     const ada = await enter(client, { broadcast: { ack: true, self: true } });
-    const secret = backend.channel('room', { config: { private: true } });
-    await assert.rejects(secret.httpSend('typing', { n: 1 }), /private channels/);
+    const secret = outsider.channel('room', { config: { private: true } });
+    await assert.rejects(secret.httpSend('typing', { n: 1 }), /permission denied/);
     assert.equal(await secret.send({ type: 'broadcast', event: 'typing', payload: { n: 1 } }), 'error');
     await assert.rejects(connect(server).channel('room').httpSend('typing', { n: 1 }), /anon/);
     await assert.rejects(ada.channel.httpSend('typing', new Uint8Array([49])), /JSON/);

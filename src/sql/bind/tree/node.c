@@ -290,12 +290,15 @@ struct kl_slice kl_sql__func_name(const PgQuery__FuncCall *f) {
         return KL_S("");
     }
     if (f->n_funcname > 1) {
-        static const char *const of_auth[] = {"auth.uid", "auth.role", "auth.jwt", "auth.email", "auth.actor"};
+        static const char *const qualified[] = {"auth.uid", "auth.role", "auth.jwt", "auth.email", "auth.actor",
+            "realtime.topic", "realtime.send", "realtime.broadcast_changes"};
         const PgQuery__Node *schema = f->funcname[f->n_funcname - 2];
-        bool is_auth = f->n_funcname == 2 && kl_pg__string(schema) && strcmp(schema->string->sval, "auth") == 0;
-        for (size_t i = 0; is_auth && i < KL_LEN(of_auth); i++) {
-            if (strcmp(of_auth[i] + strlen("auth."), last->string->sval) == 0) {
-                return kl_slice_str(of_auth[i]);
+        const char *ns = f->n_funcname == 2 ? kl_pg__string(schema) : NULL;
+        for (size_t i = 0; ns != NULL && i < KL_LEN(qualified); i++) {
+            const char *dot = strchr(qualified[i], '.');
+            if (kl_slice_eq_str(kl_slice(qualified[i], (size_t)(dot - qualified[i])), ns) &&
+                strcmp(dot + 1, last->string->sval) == 0) {
+                return kl_slice_str(qualified[i]);
             }
         }
         if (f->n_funcname > 2 || schema->node_case != PG_QUERY__NODE__NODE_STRING ||

@@ -1,0 +1,19 @@
+/* Sends committed notifications to the other Raft groups in the background. Any thread. */
+#ifndef KL_STORAGE_RPC_GROUP_NOTIFICATIONS_H
+#define KL_STORAGE_RPC_GROUP_NOTIFICATIONS_H
+
+#include "base/base.h"
+
+struct kl_engine;
+
+struct kl__group_queues *kl__group_queues_new(void);      /* Creates an empty queue for each group. */
+void kl__group_queues_free(struct kl__group_queues *all); /* Frees the queues, after their pool has stopped. */
+
+/* Queues a copy of length-prefixed batches for each other group. */
+void kl__notify_groups(struct kl_engine *e, struct kl_slice batches);
+/* Reports a gap to all other groups. A new leader calls this, because its predecessor may not have sent everything. */
+void kl__notify_groups_of_failover(struct kl_engine *e);
+/* Tries again to send the gaps that are owed. Call it periodically. */
+void kl__notify_groups_of_gaps(struct kl_engine *e);
+
+#endif

@@ -1,0 +1,325 @@
+// Tests who can receive and send on a private channel, and the functions that broadcast from SQL.
+import assert from 'node:assert/strict';
+import { after, before } from 'node:test';
+import { hold, replaceableFaults } from '../lib/faults.js';
+import type { Client } from '../lib/http.js';
+import { Agent } from '../lib/mcp.js';
+import { type Channel, chatConfig, createChat, createMember, enter, request } from '../lib/private_channels.js';
+import { sleep } from '../lib/random.js';
+import { becomes } from '../lib/realtime.js';
+import { Server } from '../lib/server.js';
+import { publishableKey, secretKey } from '../lib/supabase.js';
+import { test } from '../lib/test.js';
+import { Socket } from '../lib/ws.js';
+
+let server: Server;
+let root: Client;
+let rooms = 0;
+const newRoom = () => `room:${++rooms}`;
+const send = (n: unknown, topic: string, isPrivate = true) =>
+  `SELECT realtime.send('${JSON.stringify(n)}', 'e', '${topic}', ${isPrivate})`;
+const isDenied = (reply: Channel['reply']) => assert.match(reply.response.reason ?? 'ok', /permission denied/);
+
+async function post(token: string, messages: object[], to = server): Promise<number> {
+  const headers = { apikey: publishableKey, authorization: `Bearer ${token}` };
+  const body = JSON.stringify({ messages });
+  const response = await fetch(`${to.url}/realtime/v1/api/broadcast`, { method: 'POST', headers, body });
+  await response.text();
+  return response.status;
+}
+
+/** Runs `body` with further policies on realtime.messages, whose names start with "extra". */
+async function withPolicies(policies: string[], body: () => Promise<void>): Promise<void> {
+  await root.all(policies.map((text, i) => `CREATE POLICY extra${i} ON realtime.messages ${text}`).join(';'));
+  try {
+    await body();
+  } finally {
+    await root.all(policies.map((_, i) => `DROP POLICY extra${i} ON realtime.messages`).join(';'));
+  }
+}
+
+before(async () => {
+  server = await Server.start({ config: { ...chatConfig, 'supabase.public_access': true }, env: replaceableFaults });
+  root = server.root();
+  isDenied((await request(server, await server.createUser('early'), 'any')).reply); // there is no policy yet
+  await createChat(server);
+});
+after(() => server.stop());
+
+test('an outsider receives nothing, sends nothing and sees no presence', async () => {
+  const room = newRoom();
+  const [ada, ben, eve] = [
+    await createMember(server, room),
+    await createMember(server, room),
+    await createMember(server, 'other'),
+  ];
+  const [adas, bens] = [await enter(server, ada, room), await enter(server, ben, room, { presence: {} })];
+  const inPublic = await enter(server, eve, room, { private: false, presence: {} });
+  isDenied((await request(server, eve, room)).reply);
+  isDenied((await request(server, undefined, room)).reply);
+
+  assert.equal((await inPublic.broadcast('forged')).status, 'ok');
+  assert.equal((await inPublic.track({ is: 'forged' })).status, 'ok');
+  const message = { topic: room, event: 'e', payload: 'forged', private: true };
+  assert.equal(await post(eve.token, [{ ...message, topic: 'other' }, message]), 403);
+  assert.equal(await post(publishableKey, [message]), 401);
+  assert.equal(await post(ada.token, [message, { ...message, private: false }]), 400);
+  assert.match(JSON.stringify(await eve.ok(send('forged', room))), /no policy of realtime.messages/);
+  assert.match(JSON.stringify(await eve.ok(send('forged', room, false))), /no policy of realtime.messages/);
+  await eve.fail(
+    `SELECT kalam_channel_send('${room}', '{"event": "e", "payload": "forged"}', '')`,
+    undefined,
+    /denied/,
+  );
+  await eve.fail(`INSERT INTO realtime.messages (topic, extension) VALUES ('${room}', 'broadcast')`);
+  await eve.fail('SELECT * FROM dba.realtime_private_presences');
+
+  assert.equal((await adas.track({ is: 'secret' })).status, 'ok');
+  assert.equal((await adas.broadcast('secret 1')).status, 'ok');
+  assert.equal(await post(ada.token, [{ ...message, payload: 'secret 2' }]), 202);
+  assert.equal(await post(secretKey, [{ ...message, payload: 'secret 3' }]), 202);
+  await ada.ok(send('secret 4', room));
+  await root.ok(send('public', room, false));
+  await becomes(bens.received, ['secret 1', 'secret 2', 'secret 3', 'secret 4']);
+  await becomes(adas.received, ['secret 2', 'secret 3', 'secret 4']);
+  await becomes(inPublic.received, ['public']);
+  await becomes(() => /"is":"secret"/.test(JSON.stringify(bens.socket.messages)), true);
+  assert.doesNotMatch(JSON.stringify(inPublic.socket.messages), /secret/);
+  assert.doesNotMatch(JSON.stringify(bens.socket.messages), /forged/);
+  for (const table of ['realtime.messages', 'dba.realtime_broadcasts', 'dba.realtime_presences']) {
+    assert.doesNotMatch(JSON.stringify(await root.rows(`SELECT * FROM ${table}`)), /secret/);
+  }
+  await root.fail("INSERT INTO realtime.messages (topic) VALUES ('a')", undefined, /use_realtime_send/);
+});
+
+test('each command and each extension has its own policies', async () => {
+  const rights = ['SELECT broadcast', 'SELECT presence', 'INSERT broadcast', 'INSERT presence'];
+  const policies = rights.map((right) => {
+    const [command, extension] = right.split(' ');
+    const condition = `(extension = '${extension}' AND auth.uid()::text = split_part(topic, ' ', ${rights.indexOf(right) + 1}))`;
+    return `FOR ${command} ${command === 'SELECT' ? 'USING' : 'WITH CHECK'} ${condition}`;
+  });
+  await withPolicies(policies, async () => {
+    const users = await Promise.all(rights.map(() => createMember(server)));
+    const topic = users.map((user) => user.user).join(' ');
+    const channels = await Promise.all(users.map((user) => enter(server, user, topic, { presence: {} })));
+    for (const [i, channel] of channels.entries()) {
+      assert.equal((await channel.broadcast(i)).status, i === 2 ? 'ok' : 'error');
+      assert.equal((await channel.track({ tracker: i })).status, i === 3 ? 'ok' : 'error');
+    }
+    const trackers = (channel: Channel) => JSON.stringify(channel.socket.messages).match(/"tracker":\d/g) ?? [];
+    await becomes(() => channels.map((channel) => channel.received()), [[2], [], [], []]);
+    await becomes(() => channels.map(trackers), [[], ['"tracker":3'], [], []]);
+  });
+});
+
+test('a policy can test the event and the payload of a message', async () => {
+  const policy = `AS RESTRICTIVE FOR INSERT WITH CHECK (event IS DISTINCT FROM 'admin' AND NOT coalesce(payload @> '{"bad": 1}', false))`;
+  await withPolicies([policy], async () => {
+    const room = newRoom();
+    const channel = await enter(server, await createMember(server, room), room);
+    isDenied(await channel.broadcast({}, 'admin'));
+    isDenied(await channel.broadcast({ good: 1, bad: 1 }));
+    assert.equal((await channel.broadcast({ good: 1 })).status, 'ok');
+  });
+});
+
+test('no message follows a loss of access, even if the permit is late', async () => {
+  await root.all(`CREATE TABLE guests (guest UUID, room TEXT);
+    CREATE FUNCTION is_guest() RETURNS boolean SECURITY DEFINER LANGUAGE plpgsql AS $$ BEGIN
+      IF realtime.topic() <> current_setting('realtime.topic') THEN RAISE 'the topics differ'; END IF;
+      RETURN EXISTS (SELECT FROM guests WHERE guest = auth.uid() AND room = realtime.topic());
+    END $$`);
+  const losses: [string, string?][] = [
+    ['DELETE FROM members WHERE true'],
+    ['DELETE FROM guests WHERE true'],
+    ['ALTER POLICY own ON members USING (false)', 'ALTER POLICY own ON members USING (member = auth.uid())'],
+    ['REVOKE SELECT ON realtime.messages FROM authenticated', 'GRANT SELECT ON realtime.messages TO authenticated'],
+    [
+      'ALTER TABLE realtime.messages DISABLE ROW LEVEL SECURITY',
+      'ALTER TABLE realtime.messages ENABLE ROW LEVEL SECURITY',
+    ],
+    [
+      'CREATE POLICY nobody ON realtime.messages AS RESTRICTIVE USING (false)',
+      'DROP POLICY nobody ON realtime.messages',
+    ],
+  ];
+  await withPolicies(['USING (is_guest())'], async () => {
+    for (const [loss, repair] of losses) {
+      const room = newRoom();
+      const user = await createMember(server, ...(loss.includes('guests') ? [] : [room]));
+      await root.ok(`INSERT INTO guests SELECT '${user.user}', '${room}' WHERE ${loss.includes('guests')}`);
+      const channel = await enter(server, user, room, { presence: {} });
+      await channel.track({ is: 'here' });
+      await root.ok(send('before', room));
+      await becomes(channel.received, ['before']);
+
+      const notices = await hold([server], 'live.notice', '+');
+      await root.all(`BEGIN; ${send('with', room)}; ${loss}; COMMIT; ${send('after', room)}`);
+      if (!loss.startsWith('REVOKE')) {
+        isDenied(await channel.broadcast('late'));
+        isDenied(await channel.track({ is: 'late' }));
+      }
+      await notices.release();
+      await becomes(() => channel.errors().length, 1);
+      assert.deepEqual(channel.received(), ['before'], loss);
+      await becomes(() => root.rows('SELECT payload FROM dba.realtime_private_presences WHERE topic = $1', [room]), []);
+      await root.all(repair ?? 'SELECT');
+    }
+  });
+});
+
+test('messages and other members cost no query', async () => {
+  const room = newRoom();
+  const user = await createMember(server, room);
+  const channel = await enter(server, user, room);
+  const runs = () => root.value('SELECT runs FROM system.live WHERE user_id = $1', [user.user]);
+  await root.ok(send(0, room));
+  await becomes(channel.received, [0]);
+  const before = await runs();
+  await createMember(server, room);
+  for (let i = 1; i < 20; i++) {
+    await root.ok(send(i, room));
+  }
+  await becomes(channel.received, [...Array(20).keys()]);
+  assert.equal(await runs(), before);
+});
+
+test('a policy that reads the clock is tested again before a message', { tier: 'slow' }, async () => {
+  await root.ok('CREATE TABLE passes (room TEXT, until TIMESTAMPTZ)');
+  await root.ok('CREATE POLICY everyone ON passes FOR SELECT USING (true)');
+  await withPolicies(['USING (EXISTS (SELECT FROM passes WHERE room = topic AND until > now()))'], async () => {
+    const [short, long] = [newRoom(), newRoom()];
+    const user = await createMember(server);
+    await root.ok(`INSERT INTO passes VALUES ('${short}', now() + '3s'), ('${long}', now() + '1h')`);
+    const channels = [await enter(server, user, short), await enter(server, user, long)];
+    const runs = () => root.value('SELECT sum(runs) FROM system.live WHERE user_id = $1', [user.user]);
+    await sleep(500); // a new result can run a second time
+    const before = await runs();
+    await sleep(5000); // the age at which the result is outdated
+    assert.equal(await runs(), before);
+
+    await root.all(`${send(1, short)}; ${send(1, long)}`);
+    await becomes(
+      () => channels.map((c) => [c.received(), c.errors().length]),
+      [
+        [[], 1],
+        [[1], 0],
+      ],
+    );
+  });
+});
+
+test('a new token keeps the channel only if it has the same rights', async () => {
+  const room = newRoom();
+  const [ada, ben, eve] = [
+    await createMember(server, room),
+    await createMember(server, room),
+    await createMember(server),
+  ];
+  const channel = await enter(server, ada, room);
+  for (const [i, user] of [ben, ada, ben].entries()) {
+    channel.socket.send('access_token', { access_token: user.token }, room);
+    await root.ok(send(i, room));
+  }
+  await becomes(channel.received, [0, 1, 2]);
+  channel.socket.send('access_token', { access_token: eve.token }, room);
+  await becomes(() => channel.errors().length, 1);
+});
+
+test('a trigger broadcasts the rows of each change', async () => {
+  const room = newRoom();
+  const channel = await enter(server, await createMember(server, room), room);
+  const outsider = await createMember(server); // the function is SECURITY DEFINER
+  await outsider.all(
+    `INSERT INTO posts VALUES (1, '${room}'); UPDATE posts SET version = 1 WHERE id = 1; DELETE FROM posts WHERE id = 1`,
+  );
+  const [first, second] = [0, 1].map((version) => ({ id: 1, room, version }));
+  const change = (operation: string, record: unknown, old_record: unknown) => ({
+    type: 'broadcast',
+    event: operation,
+    payload: { operation, schema: 'public', table: 'posts', record, old_record },
+  });
+  await becomes(
+    () => channel.payloads('broadcast'),
+    [change('INSERT', first, null), change('UPDATE', second, first), change('DELETE', null, second)],
+  );
+  assert.match(JSON.stringify(await root.ok('INSERT INTO posts VALUES (2, NULL)')), /topic is invalid/);
+});
+
+test('realtime.send tests each call, and only a transaction that may write can use it', async () => {
+  const [own, other] = [newRoom(), newRoom()];
+  const [ada, ben] = [await createMember(server, own), await createMember(server, own, other)];
+  const channels = [await enter(server, ben, own), await enter(server, ben, other)];
+  await ada.ok(`SELECT realtime.send(topic => t, event => 'e', payload => '1') FROM unnest($1::text[]) t`, [
+    `{${other},${own},${other},${own}}`,
+  ]);
+  await ben.ok(send(2, other));
+  await becomes(() => channels.map((channel) => channel.received()), [[1, 1], [2]]);
+
+  await root.all(`CREATE FUNCTION relay() RETURNS void STABLE LANGUAGE plpgsql AS $$
+    BEGIN PERFORM realtime.send('3', 'e', '${own}'); END $$`);
+  const response = await fetch(`${server.url}/rest/v1/rpc/relay`, { headers: { apikey: secretKey } });
+  assert.notEqual(response.status, 204, await response.text());
+  await ada.fail(`BEGIN READ ONLY; ${send(3, own)}; COMMIT`, undefined, /read-only/);
+  await ada.fail(`SELECT realtime.send('{', 'e', '${own}')`);
+  await root.fail(`CREATE POLICY bad ON posts USING (kalam_channel_access(room) > 0)`, undefined, /only in a query/);
+  const socket = await Socket.open(ada);
+  socket.subscribe('s', `${send(3, own)} FROM posts`);
+  assert.match(String((await socket.find((m) => m.type === 'error')).message), /volatile/);
+  socket.drop();
+  const agent = await Agent.create(ada);
+  assert.match(
+    JSON.stringify(await agent.call('write', { statements: [{ sql: send(3, own) }], reason: 'a test' })),
+    /scope/,
+  );
+
+  await ada.ok(send(4, own));
+  await becomes(channels[0].received, [1, 1, 4]);
+});
+
+test('an untrusted sender is limited before the commit', async () => {
+  const room = newRoom();
+  const [ada, ben] = [await createMember(server, room), await createMember(server, room)];
+  const channel = await enter(server, ben, room);
+  const insert = (from: number, n: number) =>
+    `INSERT INTO posts SELECT i, '${room}' FROM generate_series(${from}, ${from + n - 1}) i`;
+  await ada.fail(insert(1000, 4001), undefined, /4000 messages/);
+  await ada.ok(insert(1000, 3000));
+  const error = await ada.fail(insert(5000, 1), 'RATE_LIMIT_EXCEEDED');
+  assert.match(error.message, /broadcasts/);
+  await ben.ok(insert(6000, 1));
+  await becomes(() => channel.received().length, 3001);
+  assert.equal(await root.value('SELECT count(*)::int FROM posts WHERE room = $1', [room]), 3001);
+  assert.deepEqual(channel.errors(), []);
+});
+
+test('a slow client gets one error after a flood, and the messages of others meanwhile', { tier: 'slow' }, async () => {
+  const room = newRoom();
+  const [ada, eve] = [await createMember(server, room), await createMember(server, room)];
+  const [slow, fast] = [await enter(server, ada, room), await enter(server, ada, room)];
+  slow.socket.ws.pause();
+  let sent = 0;
+  while (sent < 24) {
+    await sleep(100); // the server rejects the calls that exceed the sender's rate
+    const reply = await eve.sql(`SELECT realtime.send(to_jsonb(repeat('x', 500000)), 'e', '${room}')`);
+    sent += Number(reply.http === 200);
+  }
+  await ada.ok(send('honest', room));
+  slow.socket.ws.resume();
+  await becomes(() => [slow.received().at(-1), slow.errors()], ['honest', ['the client has missed broadcasts']]);
+  assert.deepEqual([fast.received().length, fast.errors()], [25, []]);
+});
+
+test('supabase.public_channels rejects public channels and broadcasts', async () => {
+  const strict = await Server.start({ config: { ...chatConfig, 'supabase.public_channels': false } });
+  try {
+    await createChat(strict);
+    const user = await createMember(strict, 'a');
+    isDenied((await request(strict, user, 'a', { private: false })).reply);
+    assert.equal(await post(user.token, [{ topic: 'a', event: 'e' }], strict), 403);
+    assert.equal((await (await enter(strict, user, 'a')).broadcast(1)).status, 'ok');
+  } finally {
+    await strict.stop();
+  }
+});
