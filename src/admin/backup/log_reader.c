@@ -709,7 +709,7 @@ void kl__log_readers_flush(struct kl_engine *e) {
 }
 
 void kl__log_readers_final_flush(struct kl_engine *e) {
-    if (e->admin->log_readers->all != NULL && !e->follows) {
+    if (!e->follows) { /* even without readers, because the first pass may not have run yet */
         poll_all(e, true, (struct kl_deadline){.deadline_ns = kl_clock_mono_ns() + SHUTDOWN_NS});
     }
 }

@@ -317,3 +317,17 @@ test('a verification and a restore report the uploaded files that the log lacks'
   assert.match(await run(root, `VERIFY BACKUP FROM '${backup}'`), /log lacks 1 uploaded file/);
   assert.match(await run(root, `RESTORE DATABASE FROM '${backup}' TO LATEST`), /log lacks 1 uploaded file/);
 });
+
+test('a server that stops right after its start completes the log', async (t) => {
+  const original = await start(t);
+  await original.root().ok('CREATE SHARED TABLE notes (id INT PRIMARY KEY)');
+  await original.root().ok(`CREATE BACKUP SCHEDULE nightly TO '${makeTempDir()}' EVERY '30 days' WITH LOG`);
+  const backup = await awaitBackup(original.root());
+  await original.restart();
+  await original.root().ok('INSERT INTO notes VALUES (1)');
+  await original.stop();
+
+  const root = (await start(t)).root();
+  await run(root, `RESTORE DATABASE FROM '${backup}' TO LATEST`);
+  assert.deepEqual(await root.rows('SELECT id FROM notes'), [[1]]);
+});
