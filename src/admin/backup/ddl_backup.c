@@ -4,7 +4,6 @@
 #include "admin/backup/encrypt.h"
 #include "admin/backup/listing.h"
 #include "admin/state.h"
-#include "base/format.h"
 #include "ddl/ddl.h"
 #include "storage/writer/shard_map.h"
 
@@ -164,7 +163,6 @@ static enum kl_rc start_table_job(struct kl__ddl *d, const struct kl__backup_loc
 /* Checks the source of VERIFY BACKUP, submits the job, and sets the result message. */
 static enum kl_rc start_verify_job(struct kl__ddl *d, const struct kl_backup_rules *rules, struct kl_err *err) {
     char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
-    KL_TRY(kl_format_require(KL_FORMAT_0_2, "VERIFY BACKUP", err)); /* an older leader would leave the job queued */
     KL_TRY(find_keyring(d, rules, keyring, err));
     KL_TRY(find_backup(d, rules, path, err));
     KL_TRY(kl__backup_check_source(d->run->engine, rules, path, KL_SLICE_NONE, keyring[0] != '\0', err));

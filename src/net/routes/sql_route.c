@@ -2,6 +2,7 @@
  *
  * The request takes ownership of the body first, because the engine's threads read the SQL and the parameters from it
  * even after the connection has closed. */
+#include "base/format.h"
 #include "net/core/routing.h"
 #include "net/routes/routes.h"
 #include "storage/files/origins.h"
@@ -399,6 +400,9 @@ static bool is_for_leader(const struct kl_msg_sql_request *body) {
         "begin", "start", "grant", "revoke"};
     struct kl_slice sql = kl_slice_trim(body->n_statements > 0 ? body->statements[0].sql : body->sql);
     bool found = body->transaction_id.len > 0;
+    if (kl_format() < kl_format_newest()) {
+        return found; /* binding reports a statement that needs CLUSTER UPGRADE, which an older leader does not know */
+    }
     for (size_t i = 0; i < KL_LEN(words) && !found; i++) {
         size_t n = strlen(words[i]);
         found = sql.len >= n && kl_slice_ieq_str(kl_slice(sql.ptr, n), words[i]);

@@ -10,17 +10,15 @@ import { preload } from '../lib/preload.js';
 import { eventually, sleep } from '../lib/random.js';
 import { baselineFormat, makeStorageDir, makeTempDir, Server, serverBinary } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
+import { NEEDS_UPGRADE, newStatements } from '../lib/upgrade.js';
 
 const LOGOUTS = 10;
 
 describe('a cluster of the previous format', { concurrency: false }, () => {
   const [blocker, backups] = [join(makeTempDir(), 'block'), makeStorageDir()];
-  /** The statements that need the new format. */
-  const gated = [
-    `VERIFY BACKUP FROM '${backups}/old'`,
-    `RESTORE TABLE public.notes FROM '${backups}/new'`,
-    `RESTORE DATABASE FROM '${backups}/new'`,
-  ];
+  const statements = ['SELECT switch()', ...newStatements(backups, 'public.news', 'keep')];
+  /** The restores of data in the new format. */
+  const restores = [`RESTORE TABLE public.notes FROM '${backups}/new'`, `RESTORE DATABASE FROM '${backups}/new'`];
   let cluster: Sharded, zero: Server, one: Server, root: Client;
   const assertCompletes = async (client: Client, sql: string) =>
     assert.equal((await runJob(client, sql)).status, 'completed', sql);
@@ -33,6 +31,9 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     [one] = await addGroup(cluster, 1, { env: { ...preload('slow_sync.c'), KL_BLOCK_SYNC: blocker } });
     root = zero.root();
     await root.ok("CREATE SHARED TABLE news (id SERIAL PRIMARY KEY, n INT) WITH (ACCESS_LEVEL = 'PUBLIC')");
+    await root.all(`CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$;
+      CREATE TRIGGER keep BEFORE UPDATE ON news FOR EACH ROW EXECUTE FUNCTION keep();
+      CREATE FUNCTION switch() RETURNS void LANGUAGE plpgsql AS $$ BEGIN SET LOCAL search_path = public; END $$`);
     await zero.createUser('ann');
     await assertCompletes(root, `BACKUP DATABASE TO '${backups}/old'`);
 
@@ -67,8 +68,8 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
   }
 
   test('rejects the features that need the new format', async () => {
-    for (const sql of gated) {
-      await root.fail(sql, undefined, /needs CLUSTER UPGRADE, because the cluster still uses format 26/);
+    for (const sql of [...restores, ...statements]) {
+      await root.fail(sql, undefined, NEEDS_UPGRADE);
     }
   });
 
@@ -81,8 +82,10 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     assert.match(await root.message('CLUSTER UPGRADE'), /upgraded from format 26 to 27/);
     const commits = await commitsOfLogouts();
     assert.ok(commits <= LOGOUTS / 2, `${commits} commits`);
-    for (const sql of gated.slice(0, -1)) {
-      await assertCompletes(root, sql);
+    await assertCompletes(root, restores[0]);
+    await assertCompletes(root, `VERIFY BACKUP FROM '${backups}/old'`);
+    for (const sql of statements.filter((text) => !/^(RESTORE|VERIFY)/.test(text))) {
+      await root.ok(sql);
     }
   });
 });
