@@ -12,6 +12,7 @@ const SCENARIOS: Setup = {
   command: 'scripts/setup.sh test regress && scripts/setup-clients.sh prometheus caddy',
   seconds: 30,
 };
+const PREVIOUS_BUILD: Setup = { command: 'scripts/build-previous.sh', seconds: 600 };
 const FUZZ_BUILD: Setup = { command: 'scripts/setup.sh fuzz && scripts/build.sh fuzz', seconds: 480 };
 const TSAN_BUILD: Setup = { command: 'scripts/build.sh tsan test-server kalamdb-server kalam', seconds: 240 };
 const OPTIMIZED_BUILD: Setup = { command: 'scripts/build.sh optimized', seconds: 900 };
@@ -170,7 +171,10 @@ export function longJobs(all: Job[]): LongJob[] {
   const fullSize = { env: 'KL_IT_SCALE=100', alone: true, slowdown: 100, isRepetition: true };
   const nested = { alone: true, count: countSummaryLine };
   return [
-    ...withScenarioSeconds(repeat('scenarios', all, /long\/(?!mixed_load)/, { env, setup: SCENARIOS, seconds: 120 })),
+    ...withScenarioSeconds(
+      repeat('scenarios', all, /long\/(?!mixed_load|upgrade)/, { env, setup: SCENARIOS, seconds: 120 }),
+    ),
+    ...repeat('scenarios', all, /long\/upgrade/, { setup: PREVIOUS_BUILD, seconds: 120 }),
     ...['server', 'cluster', 'groups'].flatMap((topology) =>
       repeat(`mixed/${topology}`, all, /long\/mixed_load/, { env: `KL_IT_TOPOLOGY=${topology}`, seconds: 330 }),
     ),

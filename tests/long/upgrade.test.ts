@@ -1,0 +1,259 @@
+// Upgrades from a real build of the previous release, with the team chat of that release. See README.md.
+import assert from 'node:assert/strict';
+import { cpSync } from 'node:fs';
+import type { TestContext } from 'node:test';
+import { assertSameData, SECRET, startCluster } from '../it/lib/cluster.js';
+import { checkServer, verifyBackup } from '../it/lib/cold.js';
+import { runJob } from '../it/lib/group_recovery.js';
+import { addGroup, groupOf, type Sharded, startGroups, stopGroups } from '../it/lib/groups.js';
+import { MoveLoad, shardOf } from '../it/lib/moves.js';
+import { chatConfig, createChat, createMember, enter, request } from '../it/lib/private_channels.js';
+import { eventually } from '../it/lib/random.js';
+import { becomes } from '../it/lib/realtime.js';
+import { makeStorageDir, releaseBinary, Server } from '../it/lib/server.js';
+import { describe, test } from '../it/lib/test.js';
+import { NEEDS_UPGRADE, newStatements } from '../it/lib/upgrade.js';
+import { Chat, previousBinary } from './upgrade/chat.js';
+
+const old = { binary: previousBinary };
+const soon = <T>(attempt: () => T | Promise<T>) => eventually(attempt, 60_000);
+
+async function assertCompletes(node: Server, sql: string): Promise<void> {
+  const job = await runJob(node.root(), sql);
+  assert.equal(job.status, 'completed', `${sql}: ${job.message}`);
+}
+
+async function restartAs(node: Server, binary: string): Promise<void> {
+  await node.stop();
+  node.binary = binary;
+  await node.start();
+}
+
+/** Starts an empty server of the new version, and restores a backup in it. */
+async function restore(t: TestContext, source: string): Promise<Server> {
+  const server = await Server.start({ binary: releaseBinary, config: { 'auth.jwt_secret': SECRET } });
+  t.after(() => server.stop());
+  await assertCompletes(server, `VERIFY BACKUP FROM ${source}`);
+  await assertCompletes(server, `RESTORE DATABASE FROM ${source} TO LATEST`);
+  return server;
+}
+
+/** Starts a server of the previous release, whose newest messages are only in the log of its backup. */
+async function startSingle(t: TestContext) {
+  const server = await Server.start({ ...old, config: { 'auth.jwt_secret': SECRET } });
+  const [chat, backups] = [new Chat([server]), makeStorageDir()];
+  t.after(() => chat.stop().then(() => server.stop()));
+  await chat.create();
+  await server.root().ok(`CREATE BACKUP SCHEDULE nightly TO '${backups}' EVERY '30 days' WITH LOG`);
+  const backup = await soon(async () => {
+    const path = await server.root().value('SELECT last_backup FROM system.backup_schedules');
+    assert.ok(path);
+    return String(path);
+  });
+  await chat.send(10);
+  await chat.archive(server);
+  await chat.send(10);
+  return { server, chat, backups, backup };
+}
+
+describe('a single server', { concurrency: false }, () => {
+  for (const end of ['stop', 'kill'] as const) {
+    test(`opens the directory of the previous release after a ${end} under load`, async (t) => {
+      const { server, chat, backups } = await startSingle(t);
+      chat.start();
+      await chat.progress();
+      await server[end]();
+      server.binary = releaseBinary;
+      await server.start();
+      await chat.progress();
+      await chat.archive(server);
+      await chat.finish();
+      await chat.assertData(server);
+      await chat.assertSessions(server);
+
+      // Both versions have now written to the schedule's log.
+      await server.stop();
+      checkServer(server);
+      await chat.assertData(await restore(t, `SCHEDULE nightly IN '${backups}'`));
+      server.binary = previousBinary;
+      await assert.rejects(server.start(), /has format 27, but the newest format .* is 26/);
+      server.binary = releaseBinary;
+      await server.start();
+    });
+  }
+
+  test('restores a backup of the previous release with its log', async (t) => {
+    const { server, chat, backup } = await startSingle(t);
+    await server.stop();
+    const copy = `${makeStorageDir()}/backup`;
+    cpSync(backup, copy, { recursive: true });
+    assert.equal(verifyBackup(copy).status, 0);
+
+    const restored = await restore(t, `'${copy}'`);
+    await chat.assertData(restored);
+    chat.nodes = [restored];
+    await chat.send(5);
+    await chat.archive(restored);
+    await chat.assertData(restored);
+  });
+});
+
+const deployments: Record<string, () => Promise<Sharded>> = {
+  'a cluster of three': async () => ({ groups: [await startCluster({ ...old, config: chatConfig })], config: {} }),
+  'two groups of three': async () => {
+    const cluster = await startGroups([3], chatConfig, old);
+    await addGroup(cluster, 3, old);
+    return cluster;
+  },
+};
+
+async function lead(node: Server): Promise<void> {
+  await soon(async () => {
+    const [[id, isLeader]] = await node.root().rows('SELECT node_id, is_leader FROM system.cluster WHERE is_self');
+    if (!isLeader) {
+      await node.root().sql(`CLUSTER TRANSFER LEADER ${id}`);
+    }
+    assert.ok(isLeader);
+  });
+}
+
+async function untilReady(nodes: Server[]): Promise<void> {
+  for (const node of nodes) {
+    await soon(async () => assert.equal((await fetch(`${node.url}/health/ready`)).status, 200, node.log()));
+  }
+}
+
+/** Asserts that a broadcast from each node reaches a channel's members on all nodes. */
+async function assertBroadcasts(nodes: Server[], join: (node: Server) => ReturnType<typeof enter>): Promise<void> {
+  const channels = await Promise.all(nodes.map((node) => soon(() => join(node))));
+  for (const [i, channel] of channels.entries()) {
+    assert.equal((await channel.broadcast(i)).status, 'ok');
+  }
+  for (const [i, channel] of channels.entries()) {
+    await becomes(
+      () => channel.received().sort(),
+      [...channels.keys()].filter((sender) => sender !== i),
+    );
+  }
+  channels.forEach(({ socket }) => socket.ws.close());
+}
+
+for (const [name, start] of Object.entries(deployments)) {
+  test(`${name} upgrades server by server under load`, async (t) => {
+    const cluster = await start();
+    const { groups } = cluster;
+    const nodes = groups.flat();
+    const [first] = nodes;
+    const [chat, load, backups] = [new Chat(nodes), new MoveLoad(cluster, true, 60), makeStorageDir()];
+    t.after(() => Promise.all([chat.stop(), load.stop()]).then(() => stopGroups(cluster)));
+    await untilReady(nodes);
+    await chat.create();
+    await load.start(2);
+    await load.startService(1);
+    const visitor = await first.createUser('visitor');
+    const statements = newStatements(backups, 'team.messages', 'mark_edited');
+    let rooms = 0;
+
+    /** Moves the shards of a member and of a user of the load to the other group. */
+    async function moveShards(): Promise<void> {
+      for (const user of groups.length > 1 ? ['ada', 'user0'] : []) {
+        const root = first.root();
+        const [shard, target] = await soon(async () => [await shardOf(root, user), 1 - (await groupOf(root, user))]);
+        await soon(async () => {
+          await root.sql(`CLUSTER MOVE SHARD ${shard} TO GROUP ${target}`);
+          assert.equal(await groupOf(root, user), target);
+        });
+      }
+    }
+    async function assertWorks(): Promise<void> {
+      await untilReady(nodes);
+      await Promise.all([chat.progress(), load.progress()]);
+      const room = `public-${rooms++}`;
+      await assertBroadcasts(nodes, (node) => enter(node, visitor, room, { private: false }));
+    }
+    async function assertNeedsUpgrade(): Promise<void> {
+      for (const node of nodes) {
+        const { reply, socket } = await request(node, visitor, 'room');
+        socket.ws.close();
+        assert.equal(reply.status, 'error');
+        if (node.binary === previousBinary) {
+          continue;
+        }
+        // A node relays the connection to the user's group, where the previous release may reject it.
+        const mayReachOld = groups.length > 1 && nodes.some(({ binary }) => binary === previousBinary);
+        if (!mayReachOld || reply.response.reason !== 'private channels are not supported') {
+          assert.match(reply.response.reason, NEEDS_UPGRADE);
+        }
+        for (const sql of [...statements, "SELECT realtime.send('1', 'e', 'room')"]) {
+          await node.root().fail(sql, undefined, NEEDS_UPGRADE);
+        }
+      }
+    }
+    async function replace(node: Server, binary: string): Promise<void> {
+      t.diagnostic(`server ${nodes.indexOf(node)} starts ${binary} after ${chat.sent.length} messages`);
+      await restartAs(node, binary);
+      await assertWorks();
+    }
+
+    await moveShards();
+    chat.start();
+    await assertWorks();
+
+    // One server of each group is new. Each version leads the other, and each pair of versions moves shards.
+    for (const [node] of groups) {
+      await replace(node, releaseBinary);
+    }
+    for (let round = 0; round < 2 ** groups.length; round++) {
+      for (const [group, [upgraded, other]] of groups.entries()) {
+        await lead((round >> group) & 1 ? upgraded : other);
+      }
+      await assertWorks();
+      await assertNeedsUpgrade();
+      await first.root().fail('CLUSTER UPGRADE', undefined, /node \d runs an older version/);
+      await moveShards();
+      await chat.archive(first);
+      await assertCompletes(first, `BACKUP DATABASE TO '${backups}/mixed-${round}'`);
+      for (const group of groups) {
+        await assertSameData(group);
+      }
+    }
+
+    // The previous release reads what the new one has written as the leader.
+    await replace(first, previousBinary);
+    await lead(first);
+    await assertWorks();
+
+    for (const index of [0, 1, 2]) {
+      for (const node of groups.map((group) => group[index]).filter(({ binary }) => binary !== releaseBinary)) {
+        await replace(node, releaseBinary);
+      }
+    }
+    await assertNeedsUpgrade();
+    await soon(async () => assert.match(await first.root().message('CLUSTER UPGRADE'), /from format 26 to 27/));
+    await assertWorks();
+    await moveShards();
+
+    await soon(() => nodes.at(-1)!.root().rows(`SHOW BACKUPS IN '${backups}'`));
+    await assertCompletes(first, `VERIFY BACKUP FROM '${backups}/mixed-0'`);
+    await createChat(first);
+    const member = await createMember(first, 'room');
+    await assertBroadcasts(nodes, (node) => enter(node, member, 'room'));
+    const channels = await Promise.all(nodes.map((node) => enter(node, member, 'room')));
+    await nodes.at(-1)!.root().ok("SELECT realtime.send('1', 'e', 'room')");
+    for (const channel of channels) {
+      await becomes(channel.received, [1]);
+      channel.socket.ws.close();
+    }
+
+    await chat.finish();
+    await load.verify();
+    for (const node of nodes) {
+      await chat.assertData(node);
+      await chat.assertSessions(node);
+    }
+    for (const group of groups) {
+      await assertSameData(group);
+    }
+    t.diagnostic(`${chat.sent.length} messages, and ${JSON.stringify(load.counts)}`);
+  });
+}
