@@ -1,6 +1,6 @@
 # Each directory of src/ is built as a separate library, so that the link graph reflects the architecture.
 cmake_minimum_required(VERSION 3.25)
-project(kalamdb VERSION 0.1.0 LANGUAGES C CXX)
+project(kalamdb VERSION 0.2.0 LANGUAGES C CXX)
 
 set(CMAKE_C_STANDARD 17)
 set(CMAKE_C_STANDARD_REQUIRED ON)

@@ -2,8 +2,8 @@
  * Each release adds at most one version, and its own tests/fixtures.
  *
  *     26   KalamDB 0.1.0
- *     27   the next release: the job verify_backup, log entries in which rows follow a logout of the feed, the
- *          flag of a change record that covers all cascades, and the time of a connector's error */
+ *     27   KalamDB 0.2.0: the job verify_backup, log entries in which rows follow a logout of the feed, the
+ *          flag of a change record that covers all cascades, the time of a connector's error, and private channels */
 #include "base/format.h"
 
 #include <stdatomic.h>

@@ -10,7 +10,7 @@
 #include "base/err.h"
 
 #define KL_FORMAT_BASELINE 26 /* the oldest format version that this binary reads */
-#define KL_FORMAT_0_2 27      /* the format of the release after 0.1.0 */
+#define KL_FORMAT_0_2 27      /* the format of version 0.2.0 */
 
 unsigned kl_format_newest(void); /* Returns the newest format version that this binary supports. */
 /* Returns the format version that this process writes. It can increase while the server runs. */
