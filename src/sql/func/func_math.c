@@ -320,7 +320,9 @@ enum kl_rc kl_func__width_bucket(KL_FUNC_ARGS) {
     } else if (up ? v >= high : v <= high) {
         bucket = count + 1;
     } else {
-        bucket = (int64_t)((double)count * ((v - low) / (high - low))) + 1;
+        /* The differences of the halves cannot overflow. Converting NaN to an integer would be undefined. */
+        double part = isinf(high - low) ? (v / 2 - low / 2) / (high / 2 - low / 2) : (v - low) / (high - low);
+        bucket = (int64_t)((double)count * part) + 1;
         bucket = KL_MIN(bucket, count);
     }
     *ret = kl_val_int(KL_T_INT, bucket);
