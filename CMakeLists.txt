@@ -20,6 +20,11 @@ add_compile_options(-Wall -Wextra -Wshadow "$<$<COMPILE_LANGUAGE:C>:-Wstrict-pro
     -fno-omit-frame-pointer)
 # The programs and libkalamdb.so share their objects. For a program, the linker removes the cost of -fPIC.
 add_compile_options(-fPIC -fno-semantic-interposition)
+# Every processor must compute and store the same values as x86-64, where char is signed, and where the compiler does
+# not fuse a multiplication and an addition into one instruction that rounds only once.
+if(NOT CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+    add_compile_options(-fsigned-char -ffp-contract=off)
+endif()
 # Keep the build machine's paths out of the released binaries.
 add_compile_options(-fmacro-prefix-map=${CMAKE_SOURCE_DIR}/=)
 add_compile_definitions(_GNU_SOURCE KL_VERSION="${PROJECT_VERSION}")
