@@ -9,6 +9,8 @@
 #include "os/os.h"
 
 #include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -46,23 +48,28 @@ static void registered_connections(void **state) {
     close(directory);
 }
 
+/* Sets the soft RLIMIT_DATA from another process, because QEMU ignores a program's own call of setrlimit(). */
+static void set_data_limit(uint64_t bytes) {
+    char command[80];
+    snprintf(command, sizeof(command), "prlimit --pid %d --data=%llu:", getpid(), (unsigned long long)bytes);
+    assert_int_equal(system(command), 0);
+}
+
 /* Checks that the memory limit is at most the machine's memory, and that it honors RLIMIT_DATA. */
 static void memory_limit(void **state) {
     (void)state;
     struct kl_process_stats p;
-    struct rlimit was, less;
+    struct rlimit was;
     kl_process_stats(&p);
     uint64_t all = kl_process_memory_limit();
     assert_in_range(all, 1, p.machine_bytes);
     assert_true(kl_process_may_grow(0));
     assert_false(kl_process_may_grow(all));
     assert_int_equal(getrlimit(RLIMIT_DATA, &was), 0);
-    less = was;
-    less.rlim_cur = all / 2;
-    assert_int_equal(setrlimit(RLIMIT_DATA, &less), 0);
+    set_data_limit(all / 2);
     assert_int_equal(kl_process_memory_limit(), all / 2);
     assert_false(kl_process_may_grow(all / 2));
-    assert_int_equal(setrlimit(RLIMIT_DATA, &was), 0);
+    set_data_limit(was.rlim_cur);
 }
 
 static void durations(void **state) {

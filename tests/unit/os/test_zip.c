@@ -49,7 +49,10 @@ static void check_archive(uint64_t zip64_from) {
     struct kl_err err;
     struct kl_buf text = {0};
     assert_int_equal(write_archive(zip64_from, &err), KL_OK);
-    assert_int_equal(system("cd " DIR_PATH " && LC_ALL=C.UTF-8 unzip -q a.zip && cmp s* /proc/$PPID/exe"), 0);
+    /* For other processes, the link in /proc leads to the emulator if there is one. */
+    kl_autofree char *program = realpath("/proc/self/exe", NULL);
+    assert_int_equal(setenv("PROGRAM", program, 1), 0);
+    assert_int_equal(system("cd " DIR_PATH " && LC_ALL=C.UTF-8 unzip -q a.zip && cmp s* \"$PROGRAM\""), 0);
     assert_int_equal(kl_file_read(DIR_PATH "/d/lines.txt", 1 << 24, &text, &err), KL_OK);
     assert_memory_equal(text.data, "line 0\nline 1\n", 14);
     assert_memory_equal(text.data + text.len - 11, "line 49999\n", 11);
