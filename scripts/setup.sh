@@ -13,6 +13,8 @@
 #   build/deps/regress   PostgreSQL 15's regression suite, if LIST includes "regress"
 #   build/deps/isolation  PostgreSQL 15's isolation specifications, if LIST includes "regress"
 #   build/deps/licenses  the licenses of DuckDB, its libraries and usearch, if LIST includes "package"
+#   build/deps/arm64     a sysroot with all libraries for cross-compiling, if LIST includes "arm64"
+#   build/deps/qemu      the emulator that runs programs for arm64, if LIST includes "arm64"
 #   build/deps/clients   the packages that test the Python SDK and the project template, if LIST includes "test"
 #   ui/node_modules      the console's build tools; a link into build/deps
 #   docs/node_modules    the generator of the documentation site, if LIST includes "docs"; a link into build/deps
@@ -96,17 +98,22 @@ install_duckdb() {
     mark_done duckdb scripts/duckdb/package-lock.json
 }
 
-# Compiles usearch without its distance functions, which the server replaces. This takes ten seconds instead of minutes.
-install_usearch() {
+# compile_usearch COMPILER DIRECTORY: omits the distance functions, which the server replaces. This takes ten seconds
+# instead of minutes.
+compile_usearch() {
     local new=$deps/usearch-packages source
-    is_done usearch scripts/usearch/package-lock.json && [ -e "$deps/usearch/libusearch.so" ] && return
     npm_install scripts/usearch "$new"
     source=$new/node_modules/usearch
-    mkdir -p "$deps/usearch"
-    c++ -std=c++17 -O2 -fPIC -shared -w -DUSEARCH_USE_NUMKONG=0 -DUSEARCH_USE_OPENMP=0 \
-        -I "$source/include" -I "$source/c" "$source/c/lib.cpp" -o "$deps/usearch/libusearch.so.new"
-    mv "$deps/usearch/libusearch.so.new" "$deps/usearch/libusearch.so"
+    mkdir -p "$2"
+    "$1" -std=c++17 -O2 -fPIC -shared -w -DUSEARCH_USE_NUMKONG=0 -DUSEARCH_USE_OPENMP=0 \
+        -I "$source/include" -I "$source/c" "$source/c/lib.cpp" -o "$2/libusearch.so.new"
+    mv "$2/libusearch.so.new" "$2/libusearch.so"
     rm -rf "$new"
+}
+
+install_usearch() {
+    is_done usearch scripts/usearch/package-lock.json && [ -e "$deps/usearch/libusearch.so" ] && return
+    compile_usearch c++ "$deps/usearch"
     mark_done usearch scripts/usearch/package-lock.json
 }
 
@@ -136,12 +143,14 @@ install_licenses() {
 
 # download_debian DIRECTORY SOURCES COMMAND...: runs an apt-get command in DIRECTORY/apt, without modifying the system.
 # SOURCES is the text of an apt source. apt verifies the packages with Debian's signature. A hash would stop matching
-# when Debian publishes a fix, so only the release is pinned, which fixes their interfaces.
+# when Debian publishes a fix, so only the release is pinned, which fixes their interfaces. $architecture selects the
+# packages of another processor.
 download_debian() {
     local apt=$PWD/$1/apt
     local get=(apt-get -qq -o Acquire::Retries=3 -o Acquire::Languages=none -o APT::Sandbox::User=root
         -o "Dir::Etc::SourceList=$apt/debian.sources" -o Dir::Etc::SourceParts=-
         -o "Dir::State=$apt" -o "Dir::State::status=$apt/status" -o "Dir::Cache=$apt")
+    [ -z "${architecture:-}" ] || get+=(-o "APT::Architecture=$architecture" -o "APT::Architectures=$architecture")
     rm -rf "$1"
     mkdir -p "$apt/lists/partial" "$apt/archives/partial"
     touch "$apt/status"
@@ -150,14 +159,16 @@ download_debian() {
     (cd "$apt" && retry "${get[@]}" "${@:3}")
 }
 
+# unpack_downloads DIRECTORY: replaces the packages that download_debian has fetched with their contents.
+unpack_downloads() {
+    find "$1/apt" -name '*.deb' -print0 | xargs -0 -I {} dpkg-deb --extract {} "$1"
+    rm -rf "$1/apt"
+}
+
 # unpack_debian DIRECTORY SOURCES PACKAGE...: unpacks binary packages into a new directory.
 unpack_debian() {
-    local file
     download_debian "$1" "$2" download "${@:3}"
-    for file in "$1"/apt/*.deb; do
-        dpkg-deb --extract "$file" "$1"
-    done
-    rm -rf "$1/apt"
+    unpack_downloads "$1"
 }
 
 # Provides Debian 12's PostgreSQL 15 on other systems, because the tests compare with the results of that version. The
@@ -191,19 +202,58 @@ install_regress() {
     rm -rf "$new"
 }
 
-install_static_libraries() {
+# unpack_static_libraries DIRECTORY: creates DIRECTORY/raft and DIRECTORY/llhttp.
+unpack_static_libraries() {
     local name new=$deps/debian-packages
-    is_done static scripts/debian.sources && [ -e "$deps/raft/libraft.a" ] && [ -e "$deps/llhttp/libllhttp.a" ] &&
-        return
     unpack_debian "$new" "$(cat scripts/debian.sources)" libraft-dev libllhttp-dev
     for name in raft llhttp; do
-        rm -rf "${deps:?}/$name"
-        mkdir "$deps/$name"
+        rm -rf "${1:?}/$name"
+        mkdir "$1/$name"
         cp "$new/usr/include/$name.h" "$new"/usr/lib/*/"lib$name.a" "$new/usr/share/doc/lib$name-dev/copyright" \
-            "$deps/$name/"
+            "$1/$name/"
     done
     rm -rf "$new"
+}
+
+install_static_libraries() {
+    is_done static scripts/debian.sources && [ -e "$deps/raft/libraft.a" ] && [ -e "$deps/llhttp/libllhttp.a" ] &&
+        return
+    unpack_static_libraries "$deps"
     mark_done static scripts/debian.sources
+}
+
+# Creates the sysroot of cmake/arm64.cmake. Its packages come from this system's release, as the cross compiler does.
+install_arm64() {
+    local architecture=arm64 root=$deps/arm64 new=$deps/duckdb-packages release libraries
+    local pins=(scripts/packages{,-test}.txt scripts/debian.sources scripts/{duckdb,usearch}/package-lock.json)
+    is_done arm64 "${pins[@]}" && [ -d "$root" ] && return
+    release=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
+    mapfile -t libraries < <(grep -ho '^[^ #]*-dev\b' scripts/packages{,-test}.txt)
+    download_debian "$root" "$(sed "s/^Suites:.*/Suites: $release/" scripts/debian.sources)" \
+        install -y --download-only --no-install-recommends libc6-dev "${libraries[@]}"
+    unpack_downloads "$root"
+    [ -e "$root/lib" ] || ln -s usr/lib "$root/lib" # Debian 13 has nothing outside /usr
+    # An absolute link would lead out of the sysroot.
+    find "$root" -lname '/*' -printf '%l\0%p\0' | while IFS= read -rd '' target && IFS= read -rd '' link; do
+        ln -sfnr "$root$target" "$link"
+    done
+
+    unpack_static_libraries "$root"
+    compile_usearch aarch64-linux-gnu-g++ "$root/usearch"
+    npm_install scripts/duckdb "$new" --cpu=arm64
+    install -Dt "$root/duckdb" "$new/node_modules/@duckdb/node-bindings-linux-arm64/libduckdb.so" \
+        "$deps/duckdb/duckdb.h"
+    rm -rf "$new"
+    mark_done arm64 "${pins[@]}"
+}
+
+# Debian 12's QEMU lacks the system call openat2. The newer one is linked statically, so it runs on every release.
+install_qemu() {
+    local new=$deps/debian-packages
+    [ -x "$deps/qemu/qemu-aarch64" ] && return
+    unpack_debian "$new" "$(cat scripts/debian.sources)" qemu-user
+    install -Dt "$deps/qemu" "$new/usr/bin/qemu-aarch64"
+    rm -rf "$new"
 }
 
 # Converts PostgreSQL's lists of stop words to one C initializer, sorted by language and word. Text indexes omit these
@@ -290,3 +340,5 @@ case " $* " in *" test "*) install_postgresql ;; esac
 case " $* " in *" package "*) install_licenses ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac
 case " $* " in *" regress "*) install_regress ;; esac
+case " $* " in *" arm64 "*) install_arm64 ;; esac
+case " $* " in *" arm64 "*) install_qemu ;; esac

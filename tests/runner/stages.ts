@@ -191,6 +191,7 @@ export function longJobs(all: Job[]): LongJob[] {
     ),
     ...releaseJobs(RELEASE_SECONDS),
     script('compose', 'scripts/test-compose.sh', 600, { needsRoot: true }),
+    script('arm64', 'scripts/test-arm64.sh', 1200, nested),
     script('chart', 'scripts/test-chart.sh', 300, { alone: true, needsRoot: true }),
     ...repeat('cluster', all, /it\/cluster\/|sdk\/cluster_/, fullSize),
   ];
