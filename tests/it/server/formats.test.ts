@@ -39,9 +39,9 @@ test('a data directory in an unsupported format is rejected and left unchanged',
   const format = Number(readFileSync(file, 'utf8'));
 
   rmSync(file);
-  assertRejected(server, new RegExp(`has format 11 or older, but the oldest .* is ${format}\nHINT: Run kalam dump`));
-  writeFileSync(file, `${format - 1}\n`);
-  assertRejected(server, new RegExp(`has format ${format - 1}, but the oldest .* is ${format}\n`));
+  assertRejected(server, /has format 11 or older, but the oldest .* is 26\nHINT: Run kalam dump/);
+  writeFileSync(file, '25\n');
+  assertRejected(server, /has format 25, but the oldest .* is 26\n/);
   writeFileSync(file, 'twelve');
   assertRejected(server, /format is corrupt/);
 
