@@ -72,7 +72,16 @@ const sections: [string, string, string[]][] = [
   [
     'Develop and test',
     'guides',
-    ['migrations', 'testing', 'console', 'query-performance', 'arrays', 'in-process', 'from-supabase'],
+    [
+      'migrations',
+      'testing',
+      'console',
+      'query-performance',
+      'arrays',
+      'in-process',
+      'from-supabase',
+      'private-channels',
+    ],
   ],
   ['Build with AI', 'guides', ['agents', 'mcp', 'history', 'durable-streams', 'vector-search', 'memory']],
   [
