@@ -14,6 +14,7 @@
 #include "cluster/sharding/pages.h"
 #include "raft/history.h"
 #include "storage/archive/archive.h"
+#include "storage/rpc/group_notifications.h"
 #include "storage/rpc/peers.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/due/groups.h"
@@ -168,6 +169,8 @@ enum kl_rc kl__serve_freeze(struct kl__sharding_call *call, struct kl_err *err) 
     if (index == 0) {
         return kl_fail(err, KL_E_IO, "could not read the position of the store");
     }
+
+    kl__notify_groups_flush(e);
 
     /* Consumers take leases without the writer thread, so the leases are final only now that the shard is frozen. */
     kl_auto_buf leases = {0};

@@ -10,8 +10,11 @@
 #include "storage/writer/channels.h"
 
 #include <stdlib.h>
+#include <unistd.h>
 
 #define TIMEOUT_MS 2000
+#define FLUSH_MS 250
+#define FLUSH_POLL_US 1000
 #define QUEUED_BYTES ((size_t)32 << 20) /* for each group; one request carries all of them */
 
 struct queue {
@@ -19,9 +22,10 @@ struct queue {
     struct kl_engine *engine;
     uint16_t group;
     struct kl_buf batches;
-    bool is_sending; /* `task` is queued or running */
-    bool owes_gap;   /* batches that precede those of the queue may be lost */
-    int64_t lost_ms; /* the last time at which that has happened */
+    uint64_t n_queued, n_finished; /* counts the additions to `batches`, and those whose request has ended */
+    bool is_sending;               /* `task` is queued or running */
+    bool owes_gap;                 /* batches that precede those of the queue may be lost */
+    int64_t lost_ms;               /* the last time at which that has happened */
 };
 
 struct kl__group_queues {
@@ -68,6 +72,7 @@ static void send_queue(struct kl_task *t) {
     pthread_mutex_lock(lock);
     do {
         kl_auto_buf taken = q->batches, body = {0};
+        const uint64_t n_taken = q->n_queued;
         if (q->owes_gap) {
             kl__broadcasts_put_gap(&body, KL_MAX(kl_clock_mono_ms() - q->lost_ms - 1, (int64_t)0));
         }
@@ -78,6 +83,7 @@ static void send_queue(struct kl_task *t) {
         kl_buf_slice(&body, kl_buf_view(&taken));
         bool is_sent = send_to_group(q->engine, q->group, &body);
         pthread_mutex_lock(lock);
+        q->n_finished = n_taken;
         q->owes_gap |= !is_sent;
         if (!is_sent && taken.len > 0) {
             record_loss(q);
@@ -112,9 +118,30 @@ void kl__notify_groups(struct kl_engine *e, struct kl_slice batches) {
             record_loss(q);
         }
         kl_buf_slice(&q->batches, batches);
+        q->n_queued++;
         start_sending(e, group);
         pthread_mutex_unlock(&all->lock);
     }
+}
+
+void kl__notify_groups_flush(struct kl_engine *e) {
+    struct kl__group_queues *all = queues_of(e);
+    const int64_t end_ms = kl_clock_mono_ms() + FLUSH_MS;
+    kl_pool_wait_begin();
+    pthread_mutex_lock(&all->lock);
+    for (struct queue *q = all->to; q < all->to + KL_LEN(all->to); q++) {
+        const uint64_t n_queued = q->n_queued;
+        while (q->n_finished < n_queued && kl_clock_mono_ms() < end_ms) {
+            pthread_mutex_unlock(&all->lock);
+            usleep(FLUSH_POLL_US);
+            pthread_mutex_lock(&all->lock);
+        }
+        if (q->n_finished < n_queued) {
+            record_loss(q);
+        }
+    }
+    pthread_mutex_unlock(&all->lock);
+    kl_pool_wait_end();
 }
 
 void kl__notify_groups_of_failover(struct kl_engine *e) {

@@ -11,6 +11,9 @@ void kl__group_queues_free(struct kl__group_queues *all); /* Frees the queues, a
 
 /* Queues a copy of length-prefixed batches for each other group. */
 void kl__notify_groups(struct kl_engine *e, struct kl_slice batches);
+/* Blocks briefly until the queued batches have been sent, and reports a gap to the groups that still lack some. Call it
+ * before a shard leaves, because the broadcasts of its next group could overtake them. */
+void kl__notify_groups_flush(struct kl_engine *e);
 /* Reports a gap to all other groups. A new leader calls this, because its predecessor may not have sent everything. */
 void kl__notify_groups_of_failover(struct kl_engine *e);
 /* Tries again to send the gaps that are owed. Call it periodically. */

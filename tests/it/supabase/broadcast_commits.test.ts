@@ -7,7 +7,7 @@ import { groupOf, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { Links } from '../lib/links.js';
 import { type Channel, chatConfig, createChat, createMember, enter, request } from '../lib/private_channels.js';
-import { eventually, type Random, scaled, seeded } from '../lib/random.js';
+import { eventually, type Random, scaled, seeded, sleep } from '../lib/random.js';
 import { becomes } from '../lib/realtime.js';
 import { baselineFormat, Server, serverBinary } from '../lib/server.js';
 import { test } from '../lib/test.js';
@@ -41,11 +41,14 @@ async function write(wire: Wire, random: Random): Promise<void> {
   }
 }
 
-async function moveToGroup1(root: Client, { user }: Client): Promise<void> {
-  const shard = await root.value('SELECT shard_id FROM system.users WHERE user_id = $1', [user]);
+const shardOf = (root: Client, { user }: Client) =>
+  root.value('SELECT shard_id FROM system.users WHERE user_id = $1', [user]);
+
+async function move(root: Client, user: Client, group: number): Promise<void> {
+  const shard = await shardOf(root, user);
   await eventually(async () => {
-    await root.sql(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
-    assert.equal(await groupOf(root, user), 1);
+    await root.sql(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`);
+    assert.equal(await groupOf(root, user.user), group);
   }, 60_000);
 }
 
@@ -71,7 +74,7 @@ for (const [name, start] of Object.entries(deployments)) {
         BEGIN UPDATE posts SET version = version + 1 WHERE id = 0; RAISE 'undone'; EXCEPTION WHEN raise_exception THEN END $$`);
     const users = await Promise.all([0, 1, 2, 3].map(() => createMember(first, 'room')));
     for (const user of name === 'two groups' ? users.slice(1, 3) : []) {
-      await moveToGroup1(first.root(), user);
+      await move(first.root(), user, 1);
     }
     const channels = await Promise.all(users.map((user, i) => enter(nodes[i % nodes.length], user, 'room')));
 
@@ -142,7 +145,7 @@ test('a group that was cut off learns that it has missed broadcasts', { tier: 's
   await zero.root().all(`CREATE USER TABLE notes (id INT PRIMARY KEY, room TEXT);
     CREATE TRIGGER announce AFTER INSERT ON notes FOR EACH ROW EXECUTE FUNCTION announce()`);
   const far = through(one, await createMember(zero));
-  await moveToGroup1(zero.root(), far);
+  await move(zero.root(), far, 1);
   const near = await eventually(async () => {
     const user = await createMember(zero, 'room');
     assert.equal(await groupOf(zero.root(), user.user), 0);
@@ -157,6 +160,39 @@ test('a group that was cut off learns that it has missed broadcasts', { tier: 's
   await eventually(() => assert.match(one.log(), /could not send notifications/));
   links.heal();
   await becomes(() => channel.errors().length, 1);
+});
+
+test("a shard's move keeps the order of its rows' broadcasts", { tier: 'slow' }, async (t) => {
+  const cluster = await startGroups([1, 1], chatConfig, {}, new Links(20));
+  t.after(() => stopGroups(cluster));
+  const [[zero], [one]] = cluster.groups;
+  const root = zero.root();
+  await createChat(zero);
+  await root.all(`CREATE USER TABLE notes (id INT PRIMARY KEY, room TEXT, version INT);
+    CREATE TRIGGER announce AFTER UPDATE ON notes FOR EACH ROW EXECUTE FUNCTION announce()`);
+  const writer = await createMember(zero);
+  await writer.ok("INSERT INTO notes VALUES (0, 'room', 0)");
+  const reader = await eventually(async () => {
+    const user = await createMember(zero, 'room');
+    assert.notEqual(await shardOf(root, user), await shardOf(root, writer));
+    return user;
+  });
+  const channel = await enter(one, reader, 'room');
+
+  let isMoving = true;
+  const moves = async () => {
+    for (const group of [1, 0, 1, 0]) {
+      await move(root, writer, group);
+    }
+  };
+  const moving = moves().finally(() => (isMoving = false));
+  while (isMoving) {
+    await writer.ok('UPDATE notes SET version = version + 1 WHERE id = 0');
+    await sleep(2); // stays below the sender's rate limit
+  }
+  await moving;
+  const length = Number(await writer.value('SELECT version FROM notes'));
+  await becomes(() => [versionsOf(channel)[0], channel.errors()], [Array.from({ length }, (_, i) => i + 1), []]);
 });
 
 test('a cluster rejects private channels until it is upgraded', { tier: 'slow' }, async (t) => {
