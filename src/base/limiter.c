@@ -70,7 +70,7 @@ static struct entry *find(struct entry *set, uint64_t key, int64_t now_ns) {
     return oldest;
 }
 
-/* Takes `n` tokens. If the bucket has fewer, returns false, unless `may_overdraw` allows a debt of under one second.
+/* Takes `n` tokens. If the bucket has fewer, returns false, unless `may_overdraw` allows a debt, which has a limit.
  * If `n` is 0, only tests whether the bucket has a token. */
 static bool take(struct kl_limiter *l, struct kl_slice key, uint32_t n, bool may_overdraw, int64_t now_ns) {
     if (!l->options.per_sec) {
@@ -87,7 +87,7 @@ static bool take(struct kl_limiter *l, struct kl_slice key, uint32_t n, bool may
     e->last_ns = now_ns;
     bool ok = may_overdraw || e->tokens_ns >= KL_MAX(n, 1u) * token_ns;
     if (ok) {
-        e->tokens_ns = KL_MAX(e->tokens_ns - n * token_ns, token_ns - SECOND_NS);
+        e->tokens_ns = KL_MAX(e->tokens_ns - n * token_ns, token_ns - KL_MAX(l->options.debt_s, 1u) * SECOND_NS);
     }
     pthread_mutex_unlock(lock);
     return ok;

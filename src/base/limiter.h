@@ -7,6 +7,7 @@
 struct kl_limiter;
 struct kl_limiter_options {
     uint32_t per_sec; /* allowed events per second and key; 0 means no limit */
+    uint32_t debt_s;  /* longest delay that kl_limiter_charge can cause, in seconds; 0 means 1 */
     size_t keys;      /* number of keys tracked at a time; 0 means 4096 */
 };
 

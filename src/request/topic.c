@@ -5,6 +5,7 @@
 #include "modules/topics/topics.h"
 #include "request/groups/inbox.h"
 #include "request/run.h"
+#include "sql/exec/channel_call.h"
 #include "storage/writer/channels.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"
@@ -427,6 +428,9 @@ enum kl_rc kl__broadcast(
     struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
     struct kl__writer *w;
     KL_TRY(kl_agent_require_scope(s, KL_AGENT_WRITE_SHARED, "a broadcast, which other users can receive,", err));
+    if (b->is_relayed && !r->request->is_server_sql) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for kalam_channel_send(); use realtime.send()");
+    }
     KL_TRY(find_transaction(r, "realtime.send()", &w, err));
     if (kl__broadcast_must_wait(r->engine, s)) {
         KL_TRY(kl__run_may_wait(r) ? kl__broadcast_wait(r->engine, s, &r->ctx.until, err) : KL_E_NEEDS_POOL);

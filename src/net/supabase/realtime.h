@@ -42,10 +42,12 @@ struct kl_net__socket {
     size_t n_channels, n_bindings;
     struct kl_net__senders senders;
     bool has_ended_channels, has_new_callers;
-    bool owes_presence_state; /* a channel needs that message once the client has read its output */
-    bool is_routed;           /* a user's token has chosen the Raft group that serves the connection */
-    int64_t missed_ms;        /* time at which a channel last failed because it had missed broadcasts, or 0 */
-    char *unresolved;         /* the message whose token waits for its identity provider, or NULL; owned */
+    bool owes_presence_state;       /* a channel needs that message once the client has read its output */
+    bool has_paused_permits;        /* see kl_net__permit_resume */
+    bool is_routed;                 /* a user's token has chosen the Raft group that serves the connection */
+    int64_t missed_ms;              /* time at which a channel last failed because it had missed broadcasts, or 0 */
+    char *unresolved;               /* the message whose token waits for its identity provider, or NULL; owned */
+    struct kl_buf after_unresolved; /* replayed messages that follow it, each with a length prefix */
 };
 
 /* The caller of a channel, which is a user or else a key. */
@@ -82,7 +84,9 @@ struct kl_net__channel {
     bool is_confirmed;            /* the client has received the response to its join */
     struct kl_buf early_messages; /* those that have preceded the token, each with a length prefix */
     struct kl_delayed failure;    /* see kl_net__channel_fail_later */
-    const char *failure_reason;   /* static */
+    const char *failure_reason;   /* static; NULL unless that timer is set */
+    int64_t failure_ms;           /* the time of the failure, which can be later than the timer */
+    uint64_t lossy_sender;        /* the only sender of the broadcasts that it has missed, or else KL_NET__TRUSTED */
 
     struct kl_net__binding *bindings; /* owned */
     size_t n_bindings;
@@ -153,7 +157,7 @@ void kl_net__channel_notify(struct kl_net__channel *c, const char *extension, co
 void kl_net__channel_end(struct kl_net__channel *c);
 /* Ends a channel with an error, after which the client joins again. */
 void kl_net__channel_fail(struct kl_net__channel *c, const char *reason);
-/* Does the same after a delay, which replaces that of an earlier call. `reason` must be static. */
+/* Does the same after a delay, or after that of an earlier call if it ends later. `reason` must be static. */
 void kl_net__channel_fail_later(struct kl_net__channel *c, int64_t delay_ms, const char *reason);
 /* Ends a channel permanently. `reason` is NULL if the client has requested that. */
 void kl_net__channel_close(struct kl_net__channel *c, const char *reason);
@@ -164,9 +168,9 @@ bool kl_net__channel_check(struct kl_net__channel *c);
 /* Sends an encoded message if the channel is joined and its login is valid. Fails the channel of a slow client. */
 void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *message);
 /* Records that the channel has not received a message. It then gets the presences again, or must join again. */
-void kl_net__channel_miss(struct kl_net__channel *c, enum kl_net__message_kind kind);
-/* Sends a broadcast or presences that the caller may receive, or else calls kl_net__channel_miss. For all but a
- * committed broadcast, the caller must have checked the queue with kl_net__socket_reserve or kl_net__socket_accepts. */
+void kl_net__channel_miss(struct kl_net__channel *c, enum kl_net__message_kind kind, uint64_t sender);
+/* Sends a broadcast or presences that the caller may receive, or else calls kl_net__channel_miss. All but a
+ * committed broadcast have already been counted by kl_net__socket_reserve or kl_net__socket_accepts. */
 void kl_net__channel_send_admitted(
     struct kl_net__channel *c, enum kl_net__message_kind kind, uint64_t sender, struct kl_slice payload);
 
@@ -180,6 +184,8 @@ bool kl_net__permit_allows(const struct kl_net__permit *p, enum kl_channel_acces
 void kl_net__permit_suspend(struct kl_net__permit *p);
 /* Subscribes with c->client, and counts the result in c->n_unacknowledged. */
 void kl_net__permit_subscribe(struct kl_net__channel *c);
+/* Continues to send confirmed messages that have waited for space in the socket's queue. Accepts a public channel. */
+void kl_net__permit_resume(struct kl_net__channel *c);
 /* Handles a message of a live query client of the channel. Returns false if it is an error, or is for a binding. */
 bool kl_net__permit_read(struct kl_net__channel *c, const struct kl_live_client *from, struct kl_slice json);
 /* Copies a message, and later passes it to kl_net__channel_send_admitted. Returns false if the memory is lacking. */
@@ -190,6 +196,8 @@ bool kl_net__permit_hold(
 /* Sets c->room. Unless that room is ready, it later calls `on_ready` or fails the channel. */
 void kl_net__room_enter(struct kl_net__channel *c, void (*on_ready)(struct kl_net__channel *c));
 bool kl_net__room_is_ready(const struct kl_net__room *room); /* Returns true once the room receives broadcasts. */
+/* Returns the caller to which the loop's scheduler charges the room's committed broadcasts. */
+uint64_t kl_net__room_caller(const struct kl_net__room *room);
 /* Returns the size of the room's presences, as far as they have been loaded. */
 size_t kl_net__room_presence_bytes(const struct kl_net__room *room);
 /* Returns true if many messages of a caller have waited for long on the event loop of this room. */

@@ -68,10 +68,11 @@ static void respond(const struct kl_net__outbox *o, const char *ref) {
     }
 }
 
-/* Completes the first write, and schedules the next one. After a failure, a closed channel abandons the others. */
+/* Completes the first write, and schedules the next one. If the leader is unavailable, a closed channel abandons the
+ * others. */
 static void finish_write(struct kl_net__tunnel *t) {
     struct kl_net__outbox *o = KL_CONTAINER_OF(t, struct kl_net__outbox, tunnel);
-    bool abandons = o->loop->phase != KL_NET_SERVING || (o->channel == NULL && !o->has_succeeded);
+    bool abandons = o->loop->phase != KL_NET_SERVING || (o->channel == NULL && !o->has_succeeded && !o->is_denied);
     do {
         struct write *w = STAILQ_FIRST(&o->writes);
         STAILQ_REMOVE_HEAD(&o->writes, link);

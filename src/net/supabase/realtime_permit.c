@@ -7,6 +7,9 @@
  * includes all commits before it (live/sync.c), which needs no query. One request covers all messages that have arrived
  * during the previous one. A slow permit delays only its own channel.
  *
+ * A burst of commits can exceed a socket's queue, so their messages stay here until the client reads. Those of
+ * untrusted senders wait only briefly, and are then limited to their share of that queue.
+ *
  * The permit ignores the clock. If a policy reads it, the query is repeated before a message instead.
  *
  *     held message   enum kl_net__message_kind, u8 | sender u64 | payload, with a length prefix */
@@ -17,7 +20,9 @@
 
 #define PERMIT_ID KL_S("realtime-permit")
 #define CLOCK_MS 5000
-#define HELD_BYTES_MAX ((size_t)4 << 20)
+#define HELD_BYTES_MAX ((size_t)20 << 20) /* exceeds the largest transaction */
+#define BURST_MS 2000
+#define UNSENT_BYTES ((size_t)512 << 10)
 
 struct kl_net__permit {
     unsigned access;    /* enum kl_channel_access; 0 before the first result */
@@ -26,7 +31,9 @@ struct kl_net__permit {
     int64_t checked_ms; /* time at which that subscription began */
 
     struct kl_buf held;
-    size_t confirming_bytes; /* the start of `held` that the pending `sync` request covers; 0 if there is none */
+    size_t confirming_bytes; /* the start of `held` that the latest `sync` request covers, until it has been sent */
+    int64_t requested_ms;    /* the time of that request */
+    bool is_confirmed;       /* that request has completed */
     struct kl_charge charge; /* for `held` */
     char *payer;             /* the name in `charge`; owned */
 };
@@ -73,7 +80,7 @@ static void subscribe(struct kl_net__channel *c) {
 }
 
 void kl_net__permit_suspend(struct kl_net__permit *p) {
-    p->is_loaded = false;
+    p->is_loaded = p->is_confirmed = false;
     p->confirming_bytes = 0;
 }
 
@@ -88,6 +95,7 @@ static void confirm(struct kl_net__channel *c) {
     struct kl_net__permit *p = c->permit;
     if (p->is_loaded && p->confirming_bytes == 0 && p->held.len > 0) {
         p->confirming_bytes = p->held.len;
+        p->requested_ms = kl_clock_mono_ms();
         kl_live_client_sync(c->client, 1);
     }
 }
@@ -140,26 +148,53 @@ bool kl_net__permit_hold(
         return false;
     }
     continue_holding(c);
+    kl_net__permit_resume(c); /* a client that does not read causes no event */
     return true;
 }
 
-/* Sends the messages that have been confirmed. */
-static void release(struct kl_net__channel *c) {
-    struct kl_net__permit *p = c->permit;
+static bool is_socket_full(const struct kl_net__socket *s) {
+    return s->base.ws.client != NULL && kl_live_client_unsent(s->base.ws.client) > UNSENT_BYTES;
+}
+
+/* Sends confirmed messages until one must wait for the client. Returns their size in `held`. */
+static size_t send_confirmed(struct kl_net__channel *c) {
+    const struct kl_slice confirmed = kl_slice(c->permit->held.data, c->permit->confirming_bytes);
     struct kl_reader r;
-    for (kl_reader_init(&r, kl_slice(p->held.data, p->confirming_bytes)); r.ptr < r.end;) {
+    const bool is_burst = c->failure_reason == NULL && kl_clock_mono_ms() - c->permit->requested_ms < BURST_MS;
+    size_t sent = 0;
+    for (kl_reader_init(&r, confirmed); sent < confirmed.len; sent = confirmed.len - (size_t)(r.end - r.ptr)) {
         const enum kl_net__message_kind kind = kl_read_u8(&r);
         const uint64_t sender = kl_read_le64(&r);
+        const bool may_wait = kind == KL_NET__COMMITTED_BROADCAST && (sender == KL_NET__TRUSTED || is_burst);
+        if (may_wait && is_socket_full(c->socket)) {
+            break;
+        }
         kl_net__channel_send_admitted(c, kind, sender, kl_read_lstr(&r));
     }
+    return sent;
+}
 
-    p->held.len -= p->confirming_bytes;
-    if (p->held.len > 0) {
-        memmove(p->held.data, p->held.data + p->confirming_bytes, p->held.len);
-    } else {
-        kl_buf_deinit(&p->held);
+void kl_net__permit_resume(struct kl_net__channel *c) {
+    struct kl_net__permit *p = c->permit;
+    if (p == NULL || !p->is_confirmed || c->state == KL_NET__CHANNEL_ENDED) {
+        return;
     }
-    p->confirming_bytes = 0;
+
+    /* This is most of the cost of a delivery, so it slows down the room's next ones. */
+    const int64_t start_ns = kl_clock_mono_ns();
+    const size_t sent = send_confirmed(c);
+    kl_net__planning_charge(
+        c->socket->base.ws.transport.loop, kl_net__room_caller(c->room), start_ns, kl_clock_mono_ns() - start_ns);
+
+    p->held.len -= sent;
+    p->confirming_bytes -= sent;
+    if (p->held.len == 0) {
+        kl_buf_deinit(&p->held);
+    } else if (sent > 0) {
+        memmove(p->held.data, p->held.data + sent, p->held.len);
+    }
+    p->is_confirmed = p->confirming_bytes > 0;
+    c->socket->has_paused_permits |= p->is_confirmed;
     continue_holding(c);
 }
 
@@ -175,7 +210,8 @@ bool kl_net__permit_read(struct kl_net__channel *c, const struct kl_live_client 
     }
 
     if (is_synced) {
-        release(c);
+        c->permit->is_confirmed = true;
+        kl_net__permit_resume(c);
     } else if (kl_json_has(type, KL_S("initial_data_batch"))) {
         set_access(c, kl_json_member(json, KL_S("rows")));
     } else if (kl_json_has(type, KL_S("change"))) {

@@ -9,8 +9,8 @@
  * of the loop's scheduler (ws_planning.c), so a sender with many recipients delays only its own messages. If that queue
  * is full, a broadcast is dropped, and the differences of presences are replaced by the room's whole state.
  *
- * Committed broadcasts must keep their order across senders, so they have a queue for each room instead. Their senders
- * have been limited before the commit. */
+ * Committed broadcasts must keep their order across senders, so they have a queue for each room instead, in which each
+ * sender has that limit. Their senders have also been limited before the commit. */
 #include "base/json.h"
 #include "catalog/routine.h"
 #include "net/supabase/realtime.h"
@@ -19,16 +19,17 @@
 #include <stdlib.h>
 
 #define ENVELOPE_BYTES 2048 /* the rest of a message, with its escaped topic */
+#define FRAMING_BYTES 80    /* the same without the topic, approximately */
 #define BROADCASTS_ID KL_S("broadcasts")
 /* The keys of the relays in loop->relays. */
 #define PUBLIC_KEY KL_S("public")
 #define PRIVATE_KEY KL_S("private")
-#define FRAMING_BYTES 80 /* the same without the topic, approximately */
 #define STEP_NS 1000000
-#define BROADCAST_WAIT_NS 10000000000LL /* the table's TTL_SECONDS */
+#define BROADCAST_WAIT_NS 10000000000LL /* equals the TTL_SECONDS of dba.realtime_broadcasts */
 
 /* Limits on the deliveries that wait on one event loop. */
 #define DELIVERY_OVERHEAD_BYTES 256
+#define RECIPIENT_BYTES 20 /* counts toward the share of a committed broadcast's sender, to limit its time too */
 #define SENDER_BYTES_MAX ((size_t)4 << 20)
 #define RELAY_BYTES_MAX ((size_t)64 << 20)
 #define SENDER_BYTES_MIN ((size_t)64 << 10) /* the limit of each sender while the relay exceeds its own */
@@ -44,17 +45,19 @@ struct delivery {
     bool has_started;
     enum kl_net__message_kind kind;
     uint64_t sender;
+    size_t cost;     /* its part of the sender's share of the queue, in bytes */
+    uint64_t commit; /* the number of a committed broadcast's transaction in its relay */
     int64_t queued_ns;
     uint64_t version; /* a channel whose state is at least this recent needs no difference or state */
     struct kl_slice channel_id, payload;
 };
 
-/* Exists while it has deliveries. */
+/* The queue of a sender, or that of a room's committed broadcasts. It exists while it has deliveries. */
 struct sender {
     struct kl_net__planning job;
     struct relay *relay;
     STAILQ_HEAD(, delivery) deliveries; /* owned */
-    size_t bytes;
+    struct kl_map shares;               /* the id of a sender -> the cost of its deliveries, as an integer */
 };
 
 /* One allocation, which includes its strings. */
@@ -74,7 +77,8 @@ struct kl_net__room {
     size_t n_members, n_presences, presence_bytes;
     LIST_HEAD(, delivery) started;
     size_t n_deliveries;
-    bool awaits_state; /* a delivery of the state is queued, and has not started */
+    uint64_t dropped_commit; /* the latest transaction whose loss its members know */
+    bool awaits_state;       /* a delivery of the state is queued, and has not started */
 };
 
 struct relay {
@@ -88,7 +92,8 @@ struct relay {
     struct kl_live_observer *broadcasts;
     bool is_ready;
     struct kl_channel_listener *listener;
-    bool has_seen_commits; /* it has received a committed broadcast */
+    uint64_t n_commits;    /* number of transactions whose broadcasts it has received */
+    bool has_seen_commits; /* one of those broadcasts was for its kind of channels */
 
     enum { UNUSED, LOADING, LOADED } presence_state;
     struct kl_map presences; /* the id of a channel -> struct presence, owned */
@@ -140,7 +145,7 @@ static void send_message(
     if (payload.len > 0 && c->permit == NULL) {
         kl_net__channel_send_admitted(c, kind, sender, payload);
     } else if (payload.len == 0 || !kl_net__permit_hold(c, kind, sender, payload)) {
-        kl_net__channel_miss(c, kind);
+        kl_net__channel_miss(c, kind, sender);
     }
 }
 
@@ -186,7 +191,7 @@ static size_t state_bytes(const struct kl_net__room *room) {
 static void send_state(struct kl_net__channel *c) {
     /* Each event of the connection repeats this call, so a state that cannot be sent must not be encoded. */
     if (!kl_net__socket_accepts(c->socket, state_bytes(c->room))) {
-        kl_net__channel_miss(c, KL_NET__PRESENCE_STATE);
+        kl_net__channel_miss(c, KL_NET__PRESENCE_STATE, KL_NET__TRUSTED);
         return;
     }
 
@@ -257,7 +262,7 @@ static void deliver_to(const struct delivery *d, struct kl_net__channel *c) {
     bool is_state = d->kind == KL_NET__PRESENCE_STATE;
     size_t bytes = is_state ? state_bytes(d->room) : d->payload.len + strlen(c->topic) + FRAMING_BYTES;
     if (d->kind != KL_NET__COMMITTED_BROADCAST && !kl_net__socket_reserve(c->socket, d->sender, bytes)) {
-        kl_net__channel_miss(c, d->kind);
+        kl_net__channel_miss(c, d->kind, d->sender);
     } else if (is_state) {
         send_state(c);
     } else {
@@ -274,10 +279,13 @@ static void deliver_to(const struct delivery *d, struct kl_net__channel *c) {
 
 /* Drops a broadcast. The recipients of a committed one must learn of that. */
 static void drop_broadcast(const struct delivery *d) {
-    struct kl_net__channel *c = d->kind == KL_NET__COMMITTED_BROADCAST ? LIST_FIRST(&d->room->members) : NULL;
-    for (; c != NULL; c = LIST_NEXT(c, in_room)) {
+    if (d->kind != KL_NET__COMMITTED_BROADCAST || d->room->dropped_commit == d->commit) {
+        return;
+    }
+    d->room->dropped_commit = d->commit;
+    for (struct kl_net__channel *c = LIST_FIRST(&d->room->members); c != NULL; c = LIST_NEXT(c, in_room)) {
         if (is_needed(d, c)) {
-            kl_net__channel_miss(c, d->kind);
+            kl_net__channel_miss(c, d->kind, d->sender);
         }
     }
 }
@@ -287,6 +295,20 @@ static void count_backlog(const struct delivery *d, int sign) {
     if (d->kind == KL_NET__COMMITTED_BROADCAST && d->sender == KL_NET__TRUSTED) {
         const int64_t bytes = (int64_t)d->payload.len + DELIVERY_OVERHEAD_BYTES;
         kl_engine_count_broadcasts(d->room->relay->loop->net->options.engine, sign * bytes);
+    }
+}
+
+/* Returns the cost of a sender's deliveries in a queue, which may be NULL. */
+static size_t share_of(const struct sender *s, uint64_t sender) {
+    return s != NULL ? (uintptr_t)kl_map_get(&s->shares, kl_slice(&sender, sizeof(sender))) : 0;
+}
+
+static void set_share(struct sender *s, uint64_t sender, uintptr_t cost) {
+    const struct kl_slice key = kl_slice(&sender, sizeof(sender));
+    if (cost > 0) {
+        kl_map_put(&s->shares, key, (void *)cost); /* NOLINT(performance-no-int-to-ptr) */
+    } else {
+        kl_map_del(&s->shares, key);
     }
 }
 
@@ -314,7 +336,7 @@ static void free_first_delivery(struct sender *s) {
         d->room->awaits_state = false;
     }
     count_backlog(d, -1);
-    s->bytes -= d->payload.len + DELIVERY_OVERHEAD_BYTES;
+    set_share(s, d->sender, share_of(s, d->sender) - d->cost);
     s->relay->delivery_bytes -= d->payload.len + DELIVERY_OVERHEAD_BYTES;
     d->room->n_deliveries--;
     free_if_empty(d->room);
@@ -344,6 +366,7 @@ static bool step_deliveries(struct kl_net__planning *job) {
 static void on_delivered(struct kl_net__planning *job) {
     struct sender *s = KL_CONTAINER_OF(job, struct sender, job);
     kl_map_del(&s->relay->senders, kl_slice(&job->caller, sizeof(job->caller)));
+    kl_map_deinit(&s->shares);
     free(s);
 }
 
@@ -355,14 +378,17 @@ static void drop_deliveries(struct relay *relay) {
         while (!STAILQ_EMPTY(&s->deliveries)) {
             free_first_delivery(s);
         }
+        kl_map_deinit(&s->shares);
         free(s);
     }
     kl_map_clear(&relay->senders);
 }
 
+uint64_t kl_net__room_caller(const struct kl_net__room *room) { return kl_slice_hash(kl_slice_str(room->topic)); }
+
 bool kl_net__room_is_sender_behind(const struct kl_net__room *room, uint64_t caller) {
     const struct sender *s = kl_map_get(&room->relay->senders, kl_slice(&caller, sizeof(caller)));
-    return s != NULL && s->bytes > BEHIND_BYTES &&
+    return share_of(s, caller) > BEHIND_BYTES &&
            kl_clock_mono_ns() - STAILQ_FIRST(&s->deliveries)->queued_ns > BEHIND_NS;
 }
 
@@ -383,11 +409,11 @@ static void queue_delivery(struct delivery *message) {
     struct kl_net__room *room = message->room;
     struct relay *relay = room->relay;
     const bool is_committed = message->kind == KL_NET__COMMITTED_BROADCAST;
-    const uint64_t caller = is_committed ? kl_slice_hash(kl_slice_str(room->topic)) : message->sender;
+    const uint64_t caller = is_committed ? kl_net__room_caller(room) : message->sender;
     const struct kl_slice key = kl_slice(&caller, sizeof(caller));
     struct sender *s = kl_map_get(&relay->senders, key);
     size_t limit = message->sender == KL_NET__TRUSTED ? RELAY_BYTES_MAX : SENDER_BYTES_MAX;
-    bool is_full = s != NULL && s->bytes > (relay->delivery_bytes > RELAY_BYTES_MAX ? SENDER_BYTES_MIN : limit);
+    bool is_full = share_of(s, message->sender) > (relay->delivery_bytes > RELAY_BYTES_MAX ? SENDER_BYTES_MIN : limit);
     message->queued_ns = kl_clock_mono_ns();
     message->version = relay->version;
     if (is_full && is_broadcast(message)) {
@@ -410,6 +436,8 @@ static void queue_delivery(struct delivery *message) {
     d->channel_id = channel.len > 0 ? kl_slice(memcpy(text, channel.ptr, channel.len), channel.len) : KL_S("");
     d->payload =
         payload.len > 0 ? kl_slice(memcpy(text + channel.len, payload.ptr, payload.len), payload.len) : KL_S("");
+    d->cost = payload.len + DELIVERY_OVERHEAD_BYTES;
+    d->cost += is_committed && d->sender != KL_NET__TRUSTED ? room->n_members * RECIPIENT_BYTES : 0;
     room->n_deliveries++;
     relay->delivery_bytes += payload.len + DELIVERY_OVERHEAD_BYTES;
     count_backlog(d, 1);
@@ -422,7 +450,7 @@ static void queue_delivery(struct delivery *message) {
         kl_map_put(&relay->senders, key, s);
     }
     STAILQ_INSERT_TAIL(&s->deliveries, d, link);
-    s->bytes += payload.len + DELIVERY_OVERHEAD_BYTES;
+    set_share(s, d->sender, share_of(s, d->sender) + d->cost);
     if (is_new && kl_net__planning_start(relay->loop, &s->job)) {
         on_delivered(&s->job);
     }
@@ -501,6 +529,7 @@ static void report_gap(struct relay *relay, struct kl_slice age) {
 static void on_committed(void *ctx, struct kl_slice broadcasts) {
     struct relay *relay = ctx;
     struct kl_engine *e = relay->loop->net->options.engine;
+    relay->n_commits++;
     for (struct kl_broadcast b; kl_next_broadcast(&broadcasts, &b);) {
         if (b.topic.len == 0) {
             report_gap(relay, b.message);
@@ -517,6 +546,7 @@ static void on_committed(void *ctx, struct kl_slice broadcasts) {
             queue_delivery(&(struct delivery){.room = room,
                 .kind = KL_NET__COMMITTED_BROADCAST,
                 .sender = b.sender, /* 0 is KL_NET__TRUSTED */
+                .commit = relay->n_commits,
                 .channel_id = b.origin,
                 .payload = b.message});
         }

@@ -151,19 +151,25 @@ void kl_net__channel_fail(struct kl_net__channel *c, const char *reason) {
 
 static void on_failure_due(struct kl_task *t) {
     struct kl_net__channel *c = KL_CONTAINER_OF(t, struct kl_net__channel, failure.task);
+    const int64_t now_ms = kl_clock_mono_ms();
+    if (now_ms < c->failure_ms) {
+        kl_loop_post_later(c->socket->base.ws.transport.loop->loop, &c->failure, c->failure_ms - now_ms);
+        return;
+    }
     if (c->state == KL_NET__CHANNEL_JOINED) {
-        c->socket->missed_ms = kl_clock_mono_ms();
+        c->socket->missed_ms = now_ms;
     }
     kl_net__channel_fail(c, c->failure_reason);
     kl_net__ws_finish_event(&c->socket->base.ws);
 }
 
 void kl_net__channel_fail_later(struct kl_net__channel *c, int64_t delay_ms, const char *reason) {
-    struct kl_loop *loop = c->socket->base.ws.transport.loop->loop;
-    kl_loop_cancel(loop, &c->failure);
+    if (c->failure_reason == NULL) {
+        c->failure.task.run = on_failure_due;
+        kl_loop_post_later(c->socket->base.ws.transport.loop->loop, &c->failure, delay_ms);
+    }
     c->failure_reason = reason;
-    c->failure.task.run = on_failure_due;
-    kl_loop_post_later(loop, &c->failure, delay_ms);
+    c->failure_ms = KL_MAX(c->failure_ms, kl_clock_mono_ms() + delay_ms);
 }
 
 void kl_net__channel_close(struct kl_net__channel *c, const char *reason) {
@@ -222,16 +228,27 @@ void kl_net__channel_deliver(struct kl_net__channel *c, const struct kl_buf *mes
     }
 }
 
-/* A sender can cause the loss of its own broadcasts at will, so the error waits until the losses have ended, and is
- * limited for each connection. The channel receives the messages of other senders meanwhile. */
-void kl_net__channel_miss(struct kl_net__channel *c, enum kl_net__message_kind kind) {
+/* An untrusted sender can cause the loss of its own broadcasts at will. The error is therefore limited for each
+ * connection, and waits for as long as that sender alone keeps losing some. */
+void kl_net__channel_miss(struct kl_net__channel *c, enum kl_net__message_kind kind, uint64_t sender) {
+    static const char reason[] = "the client has missed broadcasts";
     struct kl_net__socket *s = c->socket;
     if (kind == KL_NET__PRESENCE_DIFF || kind == KL_NET__PRESENCE_STATE) {
         c->has_presence_state = false;
         s->owes_presence_state = true;
-    } else if (kind == KL_NET__COMMITTED_BROADCAST && c->state == KL_NET__CHANNEL_JOINED) {
+    }
+    if (kind != KL_NET__COMMITTED_BROADCAST || c->state != KL_NET__CHANNEL_JOINED) {
+        return;
+    }
+
+    if (sender == KL_NET__TRUSTED) {
+        kl_net__channel_fail(c, reason);
+    } else if (c->failure_reason == NULL || c->lossy_sender == sender) {
         const int64_t pause_ms = s->missed_ms != 0 ? s->missed_ms + REJOIN_INTERVAL_MS - kl_clock_mono_ms() : 0;
-        kl_net__channel_fail_later(c, KL_MAX(pause_ms, (int64_t)QUIET_MS), "the client has missed broadcasts");
+        c->lossy_sender = sender;
+        kl_net__channel_fail_later(c, KL_MAX(pause_ms, (int64_t)QUIET_MS), reason);
+    } else {
+        c->lossy_sender = KL_NET__TRUSTED;
     }
 }
 
@@ -256,6 +273,6 @@ void kl_net__channel_send_admitted(
     }
     bool fits = !text.failed && (!is_committed || kl_net__socket_reserve(c->socket, sender, text.len));
     if (!fits || !enqueue(c->socket, kl_buf_view(&text), OPTIONAL)) {
-        kl_net__channel_miss(c, kind);
+        kl_net__channel_miss(c, kind, sender);
     }
 }

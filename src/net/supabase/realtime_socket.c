@@ -6,13 +6,18 @@
  *
  * Some versions of supabase-js join with the publishable key, and send the user's token only after a successful
  * response. Unless that key has access, such a channel waits, and its join is repeated when the token arrives. */
+#include "base/format.h"
 #include "base/json.h"
 #include "net/core/routing.h"
 #include "net/supabase/realtime.h"
 
 #include <stdlib.h>
 
+/* Limits on the memory of channels that await their tokens, for which nobody pays. */
 #define EARLY_BYTES_MAX 16384
+#define WAITING_BYTES_MAX 65536 /* for all of a socket's configurations and early messages */
+
+#define ROUTED_REASON "another group serves the user's shard"
 
 static struct kl_net__socket *socket_of(struct kl_net__ws *ws) {
     return KL_CONTAINER_OF(ws, struct kl_net__socket, base.ws);
@@ -37,6 +42,15 @@ static bool has_callers(const struct kl_net__socket *s) {
         c = LIST_NEXT(c, link);
     }
     return c != NULL;
+}
+
+/* Returns true if the channels that await their tokens may keep another message. */
+static bool can_keep(const struct kl_net__socket *s, struct kl_slice text) {
+    size_t bytes = text.len;
+    for (const struct kl_net__channel *c = LIST_FIRST(&s->channels); c != NULL; c = LIST_NEXT(c, link)) {
+        bytes += c->state == KL_NET__CHANNEL_AWAITS_TOKEN ? strlen(c->config) + c->early_messages.len : 0;
+    }
+    return bytes <= WAITING_BYTES_MAX;
 }
 
 /* Ends a channel that awaits its token. Appends the messages that create it again, each with a length prefix: its join
@@ -81,7 +95,14 @@ static void clean_up(struct kl_net__ws *ws) {
     }
     free_ended(ws);
     kl_net__socket_flush(s);
+    if (s->has_paused_permits && ws->client != NULL) {
+        s->has_paused_permits = false;
+        for (struct kl_net__channel *c = LIST_FIRST(&s->channels); c != NULL; c = LIST_NEXT(c, link)) {
+            kl_net__permit_resume(c);
+        }
+    }
     if (ws->client == NULL) {
+        kl_buf_deinit(&s->after_unresolved);
         free(s->unresolved);
         s->unresolved = NULL;
     } else if (s->owes_presence_state && kl_live_client_unsent(ws->client) == 0) {
@@ -149,7 +170,7 @@ static bool admit_caller(struct kl_net__socket *s, const struct kl_net__caller *
 }
 
 /* Hands a connection without callers to the Raft group of its user. Returns false if this node serves it. */
-static bool route_to_group(struct kl_net__socket *s, struct kl_slice join) {
+static bool route_to_group(struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_slice join) {
     static const struct kl_net__proxy_ops ops = {kl_net__ws_close, kl_net__ws_finish_event};
     struct kl_net__ws *ws = &s->base.ws;
     const struct kl_net_options *o = &ws->transport.loop->net->options;
@@ -160,6 +181,19 @@ static bool route_to_group(struct kl_net__socket *s, struct kl_slice join) {
     uint16_t group = kl__group_of_user(o->engine, kl_net__login_user(ws->login));
     if (group == kl__own_group(o->engine)) {
         return false;
+    }
+
+    /* Version 0.1.0 would reject such joins with a second response, which clients ignore. They have their tokens now,
+     * so they can join again. */
+    if (kl_format() < KL_FORMAT_0_2) {
+        for (struct kl_net__channel *c = LIST_FIRST(&s->channels); c != NULL; c = LIST_NEXT(c, link)) {
+            kl_net__channel_fail(c, ROUTED_REASON);
+        }
+        free_ended(ws);
+        if (kl_json_has(m->payload, KL_S(KL_NET__CONFIRMED))) {
+            kl_net__socket_reject_join(s, m, ROUTED_REASON);
+            return true;
+        }
     }
 
     s->base.target = s->version == KL_PHOENIX_V1 ? "/realtime/v1/websocket" : "/realtime/v1/websocket?vsn=2.0.0";
@@ -190,7 +224,7 @@ struct incoming {
 static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, const struct incoming *in) {
     struct kl_net__ws *ws = &s->base.ws;
     const struct kl_slice token = kl_json_text(in->message.payload, "access_token", in->arena);
-    if (c == NULL && s->key == KL_NET__PUBLISHABLE_KEY && is_without_access(s, token)) {
+    if (c == NULL && s->key == KL_NET__PUBLISHABLE_KEY && is_without_access(s, token) && can_keep(s, in->text)) {
         kl_net__channel_await_token(s, &in->message);
         return;
     }
@@ -213,7 +247,7 @@ static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, co
         free(caller.login);
     } else if (c != NULL) {
         kl_net__channel_set_caller(c, caller, token);
-    } else if (caller.login != NULL && route_to_group(s, in->text)) {
+    } else if (caller.login != NULL && route_to_group(s, &in->message, in->text)) {
         free(caller.login);
     } else {
         kl_net__channel_join(s, &in->message, caller, token);
@@ -244,7 +278,7 @@ static void handle_early(struct kl_net__channel *c, const struct incoming *in) {
     struct kl_net__socket *s = c->socket;
     const struct kl_phoenix_message *m = &in->message;
     if (!kl_slice_eq_str(m->event, "access_token")) {
-        if (c->early_messages.len + in->text.len > EARLY_BYTES_MAX) {
+        if (c->early_messages.len + in->text.len > EARLY_BYTES_MAX || !can_keep(s, in->text)) {
             kl_net__socket_reject(s, m, KL_NET__ANON_DENIED);
         } else {
             kl_buf_lstr(&c->early_messages, in->text);
@@ -303,6 +337,8 @@ static void replay(struct kl_net__ws *ws, struct kl_slice messages) {
     for (kl_reader_init(&r, messages); !r.failed && r.ptr < r.end && !ws->closing;) {
         if (ws->has_proxy) {
             kl_net__ws_proxy_send(ws, kl_read_lstr(&r));
+        } else if (socket_of(ws)->unresolved != NULL) {
+            kl_buf_lstr(&socket_of(ws)->after_unresolved, kl_read_lstr(&r));
         } else {
             handle_text(ws, kl_read_lstr(&r), false);
         }
@@ -313,8 +349,11 @@ static void on_message(struct kl_net__ws *ws, struct kl_slice text) { handle_tex
 
 static void on_resolved(struct kl_net__ws *ws) {
     kl_autofree char *text = socket_of(ws)->unresolved;
+    kl_auto_buf later = socket_of(ws)->after_unresolved;
     socket_of(ws)->unresolved = NULL;
+    socket_of(ws)->after_unresolved = (struct kl_buf){0};
     handle_text(ws, kl_slice_str(text), true);
+    replay(ws, kl_buf_view(&later));
 }
 
 /* ---- the handshake ---- */

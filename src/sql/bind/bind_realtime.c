@@ -6,8 +6,10 @@
 #include "sql/exec/channel_call.h"
 
 enum kl_rc kl_sql__bind_channel_call(struct kl_binder *b, struct kl_expr *e, struct kl_err *err) {
-    if (b->ctx == NULL || b->plan == NULL || b->eb.in_policy || b->ctx->session->in_policy) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "%s() can be called only in a query", e->func->name);
+    if (b->bind_channel_rules == NULL || b->eb.in_policy || b->ctx->session->in_policy) {
+        kl_fail(err, KL_E_UNSUPPORTED, "%s() can be called only in a query", e->func->name);
+        kl_err_hint(err, "Call it with SELECT, or with PERFORM in a trigger.");
+        return KL_E_UNSUPPORTED;
     }
     KL_TRY(kl_format_require(KL_FORMAT_0_2, "a private channel or a broadcast from SQL", err));
     struct kl_table *t = kl_cat_channel_messages(b->ctx->cat);
@@ -28,5 +30,5 @@ enum kl_rc kl_sql__bind_channel_call(struct kl_binder *b, struct kl_expr *e, str
 
     /* An exempt sender reads no shared data, so any group can run its statement alone. */
     bool needs_table = !rule.is_exempt || !(e->func->flags & KL_FUNC_NOTIFY);
-    return needs_table && b->bind_channel_rules != NULL ? b->bind_channel_rules(b, t, call, err) : KL_OK;
+    return needs_table ? b->bind_channel_rules(b, t, call, err) : KL_OK;
 }

@@ -15,6 +15,18 @@ static bool has_null_character(struct kl_slice s) { return s.len > 0 && memchr(s
 
 /* ---- policies ---- */
 
+static bool is_time_of_message(const struct kl_column *c) {
+    return strcmp(c->name, "inserted_at") == 0 || strcmp(c->name, "updated_at") == 0;
+}
+
+static bool reads_clock(const struct kl_policy_filter *filter) {
+    bool reads = filter->uses & KL_USES_CLOCK;
+    for (size_t i = 0; i < filter->n_cols; i++) {
+        reads |= is_time_of_message(&filter->table->cols[filter->cols[i]]);
+    }
+    return reads;
+}
+
 /* Sets *ret to a column of the row that stands for a message. A column that the message lacks is NULL. */
 static enum kl_rc read_column(const struct kl_column *c, const struct kl_broadcast *b, const char *extension,
     struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
@@ -30,7 +42,7 @@ static enum kl_rc read_column(const struct kl_column *c, const struct kl_broadca
         text = kl_json_member(b->message, KL_S("payload"));
     } else if (strcmp(c->name, "private") == 0) {
         v = kl_val_bool(b->is_private);
-    } else if (strcmp(c->name, "inserted_at") == 0 || strcmp(c->name, "updated_at") == 0) {
+    } else if (is_time_of_message(c)) {
         v = kl_val_int(KL_T_DATETIME, ev->now_us);
     }
 
@@ -44,11 +56,11 @@ static enum kl_rc test_rule(const struct kl_expr *e, const struct kl_channel_rul
     const char *extension, struct kl_eval *ev, bool *ret, struct kl_err *err) {
     const struct kl_policy_filter *filter = rule->filter;
     *ret = rule->is_exempt;
-    const struct kl_plan *plan = call_of(e)->plan;
-    if (rule->is_exempt || (filter == NULL && plan != NULL)) {
+    if (filter == NULL) {
         return KL_OK;
     }
-    if (plan == NULL || ev->subqueries == NULL || ev->subqueries->plan != plan || ev->subqueries->test_as == NULL) {
+    const struct kl_subqueries *state = ev->subqueries;
+    if (state == NULL || state->test_as == NULL || state->plan->subqueries != call_of(e)->subqueries) {
         kl_fail(err, KL_E_UNSUPPORTED, "%s() cannot be called in this statement", e->func->name);
         kl_err_hint(err, "Call it with SELECT or PERFORM.");
         return KL_E_UNSUPPORTED;
@@ -84,7 +96,7 @@ static enum kl_rc channel_access(KL_FUNC_ARGS) {
         bool is_admitted;
         KL_TRY(test_rule(e, tests[i].rule, &b, tests[i].extension, ev, &is_admitted, err));
         access |= is_admitted ? tests[i].bit : 0;
-        access |= filter != NULL && filter->uses & KL_USES_CLOCK ? KL_ACCESS_READS_CLOCK : 0;
+        access |= filter != NULL && reads_clock(filter) ? KL_ACCESS_READS_CLOCK : 0;
     }
     *ret = kl_val_int(KL_T_INT, access);
     return KL_OK;
@@ -144,7 +156,7 @@ static enum kl_rc send_message(const struct kl_expr *e, const struct kl_val *top
         return kl_fail_memory_limit(err);
     }
     if (topic->null || !is_valid_topic(kl_val_slice(topic))) {
-        warn(ev, "the broadcast was not sent, because its topic is invalid", "A topic must have 1 to 255 bytes.");
+        warn(ev, "the broadcast was not sent, because its topic is invalid", "A topic must have 1 to 246 bytes.");
         return KL_OK;
     }
 
@@ -207,6 +219,7 @@ static enum kl_rc channel_send(KL_FUNC_ARGS) {
     const bool is_presence = e->n_args == 1;
     const struct kl_broadcast b = {.topic = kl_val_slice(&args[0]),
         .is_private = true,
+        .is_relayed = true,
         .message = is_presence ? KL_S("{}") : kl_val_slice(&args[1]),
         .origin = is_presence ? KL_S("") : kl_val_slice(&args[2])};
     bool is_object = kl_json_valid(b.message) && kl_json_kind(b.message) == KL_JSON_OBJECT;
@@ -232,5 +245,9 @@ kl_func_fn *kl_channel_function(const char *name) {
     if (strcmp(name, "realtime.broadcast_changes") == 0) {
         return broadcast_changes;
     }
-    return strcmp(name, "kalam_channel_send") == 0 ? channel_send : channel_access;
+    if (strcmp(name, "kalam_channel_send") == 0) {
+        return channel_send;
+    }
+    KL_ASSERT(strcmp(name, "kalam_channel_access") == 0);
+    return channel_access;
 }

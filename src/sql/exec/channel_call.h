@@ -7,7 +7,7 @@
 
 #include "sql/expr/node.h"
 
-#define KL_REALTIME_TOPIC_MAX 255 /* bytes; no channel can have a longer topic */
+#define KL_REALTIME_TOPIC_MAX 246 /* bytes; no channel can have a longer topic */
 
 /* The bits in the result of kalam_channel_access(). */
 enum kl_channel_access {
@@ -23,6 +23,7 @@ enum kl_channel_access {
 struct kl_broadcast {
     struct kl_slice topic;
     bool is_private;
+    bool is_relayed;         /* the caller claims to have validated the message of a client, so it must be the server */
     struct kl_slice message; /* the JSON object that clients receive */
     struct kl_slice origin;  /* the id of the channel that has sent it, or empty */
     uint64_t sender;         /* identifies an untrusted sender, or is 0; set by the engine */
@@ -37,7 +38,8 @@ struct kl_channel_rule {
 /* Replaces the kl_func of a call with KL_FUNC_CHANNEL. The plan owns it. */
 struct kl_channel_call {
     struct kl_func func;
-    const struct kl_plan *plan; /* owns the filters and their subqueries; NULL if the statement cannot test them */
+    /* The list in which the filters find their subqueries. It identifies the plan, also in its renewed copies. */
+    const struct kl_subquery **subqueries;
     struct kl_channel_rule receive, send;
 };
 

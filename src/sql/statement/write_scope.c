@@ -254,7 +254,7 @@ enum kl_rc kl_row_scope__close(struct kl_row_scope *row, const char *clause) {
     /* The engine prepares for these features only if the source query has them. */
     const char *problem = NULL;
     if (uses & (KL_USES_LOCKS | KL_USES_NOTIFY)) {
-        problem = "a locking clause or pg_notify()";
+        problem = "a locking clause, pg_notify() or a broadcast";
     } else if (kl_write_has_subqueries(b->plan) && b->table->type == KL_TABLE_STREAM) {
         problem = "a subquery of a write to a STREAM table";
     } else if (kl_write_has_subqueries(b->plan) && (b->ctx->users != KL_USERS_OWN || b->ctx->as_of)) {

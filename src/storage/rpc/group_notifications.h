@@ -18,5 +18,9 @@ void kl__notify_groups_flush(struct kl_engine *e);
 void kl__notify_groups_of_failover(struct kl_engine *e);
 /* Tries again to send the gaps that are owed. Call it periodically. */
 void kl__notify_groups_of_gaps(struct kl_engine *e);
+/* Calls `deliver` for the batches of another group's request, unless that is repeated or late. `name` is the part of
+ * the request's name after notify/. */
+void kl__receive_from_group(struct kl_engine *e, const char *name, struct kl_slice batches,
+    void (*deliver)(struct kl_engine *e, struct kl_slice batches));
 
 #endif

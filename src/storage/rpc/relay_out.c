@@ -387,6 +387,12 @@ static void send_notifications(struct kl_engine *e, const struct kl_buf *batches
     }
 }
 
+static void deliver_in_group(struct kl_engine *e, struct kl_slice batches) {
+    kl__notifications_deliver(e, batches);
+    kl__relay_send(
+        e, KL__RELAY_NOTIFY, KL_SHARD_META, &(struct kl_buf){.data = (char *)batches.ptr, .len = batches.len});
+}
+
 /* Delivers another Raft group's notifications on all nodes of this one. */
 static enum kl_rc receive_notifications(
     void *ctx, uint16_t from, const char *rest, struct kl_slice batches, struct kl_buf *response, struct kl_err *err) {
@@ -394,10 +400,8 @@ static enum kl_rc receive_notifications(
     if (e->follows) {
         return kl__fail_not_leader(e, err);
     }
-    kl__notifications_deliver(e, batches);
-    kl__relay_send(
-        e, KL__RELAY_NOTIFY, KL_SHARD_META, &(struct kl_buf){.data = (char *)batches.ptr, .len = batches.len});
-    return KL_OK;
+    kl__receive_from_group(e, rest, batches, deliver_in_group);
+    return kl_fault_check("notify.response", err);
 }
 
 const struct kl_peer_source kl__notify_service = {.kind = "notify", .handle = receive_notifications};

@@ -5,6 +5,7 @@
 #include "sql/exec/trigger_depth.h"
 #include "storage/writer/relay.h"
 
+#include <arpa/inet.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -16,6 +17,7 @@
 
 /* Limits on broadcasts. An untrusted sender pays a unit for each broadcast, each KB and each RECIPIENTS_PER_UNIT. */
 #define UNITS_PER_SEC 1000
+#define DEBT_S 60
 #define TRANSACTION_UNITS_MAX 4000
 #define RECIPIENTS_PER_UNIT 20
 #define UNTRUSTED_BYTES_MAX ((size_t)2 << 20) /* in one transaction */
@@ -101,7 +103,7 @@ struct kl__channels *kl__channels_new(void) {
     struct kl__channels *all = kl_xcalloc(1, sizeof(*all));
     pthread_mutex_init(&all->lock, NULL);
     kl_map_init(&all->accounts);
-    all->senders = kl_limiter_new(&(struct kl_limiter_options){.per_sec = UNITS_PER_SEC});
+    all->senders = kl_limiter_new(&(struct kl_limiter_options){.per_sec = UNITS_PER_SEC, .debt_s = DEBT_S});
     return all;
 }
 
@@ -221,10 +223,14 @@ void kl__notifications_deliver(struct kl_engine *e, struct kl_slice batches) {
 
 static bool is_trusted(const struct kl_session *s) { return s->agent == NULL && kl_auth_bypasses_policies(s); }
 
-/* Returns kl_broadcast.sender. Visitors without a login differ by their address. */
+/* Returns kl_broadcast.sender. Visitors without a login differ by their IPv4 address or their IPv6 /64 network. */
 static uint64_t sender_of(const struct kl_session *s) {
-    const struct kl_slice name = s->role == KL_ROLE_ANONYMOUS ? s->client_ip : s->user;
-    return is_trusted(s) ? 0 : kl_slice_hash(name) | 1;
+    if (s->role != KL_ROLE_ANONYMOUS) {
+        return is_trusted(s) ? 0 : kl_slice_hash(s->user) | 1;
+    }
+    kl_autofree char *text = kl_xprintf("%.*s", KL_FMT(s->client_ip));
+    struct in6_addr ip;
+    return kl_slice_hash(inet_pton(AF_INET6, text, &ip) == 1 ? kl_slice(&ip, 8) : s->client_ip) | 1;
 }
 
 /* Decodes the channel of a broadcast. A gap, or an invalid channel from another node, leaves the topic empty. */
@@ -313,6 +319,18 @@ void kl__broadcasts_put_gap(struct kl_buf *batches, int64_t age_ms) {
     kl_buf_printf(&batch, "%" PRId64, age_ms);
     kl_buf_u8(&batch, 0);
     kl_buf_lstr(batches, kl_buf_view(&batch));
+}
+
+bool kl__batches_have_broadcasts(struct kl_slice batches) {
+    struct kl_reader r;
+    struct kl_slice account;
+    kl_reader_init(&r, batches);
+    for (struct kl_slice batch = kl_read_lstr(&r); take_field(&batch, &account); batch = kl_read_lstr(&r)) {
+        if (kl_slice_eq(account, REALTIME)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 void kl__broadcasts_report_gap(struct kl_engine *e) {

@@ -61,6 +61,8 @@ enum kl_rc kl__broadcast_add(
     struct kl__writer *own, const struct kl_session *s, const struct kl_broadcast *b, struct kl_err *err);
 /* Appends a length-prefixed batch that contains only a gap. */
 void kl__broadcasts_put_gap(struct kl_buf *batches, int64_t age_ms);
+/* Returns true if one of the length-prefixed batches has broadcasts. */
+bool kl__batches_have_broadcasts(struct kl_slice batches);
 /* Delivers a gap to the listeners on this node. Any thread. */
 void kl__broadcasts_report_gap(struct kl_engine *e);
 /* The listeners on backend channels that may receive a transaction's notifications. It starts zeroed. */

@@ -93,6 +93,18 @@ for (const [name, start] of Object.entries(deployments)) {
       await becomes(() => [versionsOf(channel), channel.errors()], [expected, []]);
     }
 
+    for (const [i, sender] of channels.entries()) {
+      assert.equal((await sender.broadcast({ from: i })).status, 'ok');
+      await becomes(
+        () =>
+          channels
+            .at(i - 1)!
+            .received()
+            .at(-1),
+        { from: i },
+      );
+    }
+
     // A removal precedes the next message on every server.
     for (const [i, user] of users.entries()) {
       const before = channels[i].received().length;
@@ -138,7 +150,7 @@ test('a failover and a broken relay each cause one error', { tier: 'slow' }, asy
 
 test('a group that was cut off learns that it has missed broadcasts', { tier: 'slow' }, async (t) => {
   const links = new Links();
-  const cluster = await startGroups([1, 1], chatConfig, {}, links);
+  const cluster = await startGroups([1, 1], chatConfig, { env: replaceableFaults }, links);
   t.after(() => stopGroups(cluster));
   const [[zero], [one]] = cluster.groups;
   await createChat(zero);
@@ -152,8 +164,11 @@ test('a group that was cut off learns that it has missed broadcasts', { tier: 's
     return user;
   });
   const channel = await enter(zero, near, 'room');
+  await armRunning([zero], ['notify.response:1']); // the request is repeated
+  await far.ok("INSERT INTO notes VALUES (0, 'room')");
+  await eventually(() => assert.match(zero.log(), /fault point notify.response/));
   await far.ok("INSERT INTO notes VALUES (1, 'room')");
-  await becomes(() => [channel.received().map(({ record }) => record.id), channel.errors()], [[1], []]);
+  await becomes(() => [channel.received().map(({ record }) => record.id), channel.errors()], [[0, 1], []]);
 
   links.separate([1], [5]);
   await far.ok("INSERT INTO notes VALUES (2, 'room')");

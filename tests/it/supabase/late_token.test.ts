@@ -1,6 +1,7 @@
 // Tests channels that join with the publishable key, and send their user's token only after the response.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { FakeProvider } from '../lib/providers.js';
 import { eventually } from '../lib/random.js';
 import { becomes, openSocket } from '../lib/realtime.js';
 import { Server } from '../lib/server.js';
@@ -43,6 +44,19 @@ for (const name of Object.keys(deployments)) {
     }
   });
 }
+
+test("an early presence waits for the token's identity provider", async (t) => {
+  const provider = await FakeProvider.start();
+  const settings = { ...provider.settings('one'), 'oauth.providers.one.uuid_ids': true };
+  const server = await Server.start({ config: { ...supabaseConfig, ...settings } });
+  t.after(() => server.stop());
+  const socket = await openSocket(server);
+  socket.send('phx_join', {});
+  const tracked = socket.send('presence', { event: 'track', payload: { at: 'home' } });
+  socket.send('access_token', { access_token: provider.token('ada') });
+  assert.equal((await socket.find('ref', tracked)).status, 'ok');
+  socket.ws.terminate();
+});
 
 test('a channel without a valid token learns, sends and receives nothing', async () => {
   const server = await Server.start({ config: { ...supabaseConfig, 'websocket.auth_timeout_secs': 3 } });

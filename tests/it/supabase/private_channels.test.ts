@@ -71,6 +71,7 @@ test('an outsider receives nothing, sends nothing and sees no presence', async (
     undefined,
     /denied/,
   );
+  await ada.fail(`SELECT kalam_channel_send('${room}', '{"event": 1}', '')`, undefined, /use realtime.send/);
   await eve.fail(`INSERT INTO realtime.messages (topic, extension) VALUES ('${room}', 'broadcast')`);
   await eve.fail('SELECT * FROM dba.realtime_private_presences');
 
@@ -90,6 +91,19 @@ test('an outsider receives nothing, sends nothing and sees no presence', async (
     assert.doesNotMatch(JSON.stringify(await root.rows(`SELECT * FROM ${table}`)), /secret/);
   }
   await root.fail("INSERT INTO realtime.messages (topic) VALUES ('a')", undefined, /use_realtime_send/);
+});
+
+test('a cached plan still tests the policies after an unrelated change of the schema', async () => {
+  const room = newRoom();
+  const [ada, eve] = [await createMember(server, room), await createMember(server)];
+  const channel = await enter(server, ada, room, { broadcast: { ack: true, self: true } });
+  for (let i = 0; i < 6; i++) {
+    assert.equal((await channel.broadcast(2 * i)).status, 'ok');
+    await eve.ok(send('forged', room));
+    await ada.ok(send(2 * i + 1, room));
+    await root.ok(i % 2 === 0 ? 'CREATE TABLE unrelated (id INT PRIMARY KEY)' : 'DROP TABLE unrelated');
+  }
+  await becomes(channel.received, [...Array(12).keys()]);
 });
 
 test('each command and each extension has its own policies', async () => {
@@ -262,6 +276,13 @@ test('realtime.send tests each call, and only a transaction that may write can u
   const response = await fetch(`${server.url}/rest/v1/rpc/relay`, { headers: { apikey: secretKey } });
   assert.notEqual(response.status, 204, await response.text());
   await ada.fail(`BEGIN READ ONLY; ${send(3, own)}; COMMIT`, undefined, /read-only/);
+  for (const user of [root, ada]) {
+    await user.fail(
+      `INSERT INTO posts VALUES (7) RETURNING realtime.send('3', 'e', '${own}')`,
+      undefined,
+      /not supported in RETURNING|only in a query/,
+    );
+  }
   await ada.fail(`SELECT realtime.send('{', 'e', '${own}')`);
   await root.fail(`CREATE POLICY bad ON posts USING (kalam_channel_access(room) > 0)`, undefined, /only in a query/);
   const socket = await Socket.open(ada);
@@ -309,6 +330,52 @@ test('a slow client gets one error after a flood, and the messages of others mea
   slow.socket.ws.resume();
   await becomes(() => [slow.received().at(-1), slow.errors()], ['honest', ['the client has missed broadcasts']]);
   assert.deepEqual([fast.received().length, fast.errors()], [25, []]);
+});
+
+test('the bursts of several users reach a client that reads', async () => {
+  const room = newRoom();
+  const users = await Promise.all([0, 1, 2].map(() => createMember(server, room)));
+  const channel = await enter(server, users[0], room);
+  const burst = `SELECT count(realtime.send(to_jsonb(repeat('x', 600000)), 'e', '${room}')) FROM generate_series(1, 3)`;
+  await Promise.all(users.map((user) => user.ok(burst)));
+  await becomes(() => [channel.received().length, channel.errors()], [9, []]);
+});
+
+test('a trusted sender waits for the server, and a client that reads receives everything', {
+  tier: 'slow',
+}, async () => {
+  const room = newRoom();
+  const channel = await enter(server, await createMember(server, room), room);
+  channel.socket.ws.pause();
+  const bulk = `SELECT count(realtime.send(jsonb_build_array(i, repeat('x', 1000)), 'e', '${room}'))
+    FROM generate_series(0, 11999) i`;
+  await root.all(`${bulk}; ${send([12000], room)}`);
+  channel.socket.ws.resume();
+  await becomes(() => [channel.received().length, channel.errors()], [12001, []]);
+  assert.ok(channel.received().every(([n], i) => n === i));
+
+  channel.socket.ws.pause();
+  await root.all(`${bulk}; ${bulk}; ${bulk}; ${bulk}`);
+  channel.socket.ws.resume();
+  await becomes(channel.errors, ['the client has missed broadcasts']);
+});
+
+test("a flood in a large room costs only its sender's messages", { tier: 'slow' }, async () => {
+  const room = newRoom();
+  const [ada, eve] = [await createMember(server, room), await createMember(server, room)];
+  const channels = await Promise.all(Array.from({ length: 80 }, () => enter(server, ada, room)));
+  for (const { socket } of channels.slice(1)) {
+    socket.ws.removeAllListeners('message');
+  }
+  await eve.ok(`SELECT count(realtime.send('0', 'e', '${room}')) FROM generate_series(1, 4000)`);
+  await ada.ok(send('honest', room));
+  await becomes(() => channels[0].received().at(-1), 'honest');
+  await sleep(4500); // the messages alone would have been paid by now, but their recipients are not
+  await eve.fail(send(1, room), 'RATE_LIMIT_EXCEEDED');
+  assert.ok(channels[0].received().length === 4001 || channels[0].errors().length === 1);
+  for (const { socket } of channels) {
+    socket.ws.terminate();
+  }
 });
 
 test('supabase.public_channels rejects public channels and broadcasts', async () => {

@@ -19,7 +19,6 @@ static enum kl_rc bind_rule(struct kl_binder *b, const struct kl_table *t, enum 
 
 enum kl_rc kl_policy__bind_channel_rules(
     struct kl_binder *b, struct kl_table *t, struct kl_channel_call *call, struct kl_err *err) {
-    call->plan = b->plan;
     KL_TRY(bind_rule(b, t, KL_PRIVILEGE_INSERT, &call->send, err));
     KL_TRY(call->func.flags & KL_FUNC_NOTIFY ? KL_OK : bind_rule(b, t, KL_PRIVILEGE_SELECT, &call->receive, err));
 
@@ -28,5 +27,7 @@ enum kl_rc kl_policy__bind_channel_rules(
     if (b->plan->policy_cat == NULL) {
         b->plan->policy_cat = kl_cat_ref(b->ctx->cat);
     }
-    return kl_policy__declare_table(b->plan, t, err);
+    KL_TRY(kl_policy__declare_table(b->plan, t, err));
+    call->subqueries = b->plan->subqueries;
+    return KL_OK;
 }
