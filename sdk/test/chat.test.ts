@@ -773,13 +773,13 @@ async function converse(t: TestContext, first: 'desktop' | 'phone') {
   await ada.open('Lisbon');
   assert.equal(await ada.field('Message').inputValue(), 'A draft for Lisbon');
 
-  // Mentions. The headless browser cannot show notifications, so a class records them.
+  // Mentions. The headless browser cannot show notifications, so a stub of the service worker records them.
   await cleo.page.addInitScript(`window.shown = [];
     window.Notification = class {
       static permission = 'default';
       static requestPermission = async () => (this.permission = 'granted');
-      constructor(title, { body }) { shown.push(Object.assign(this, { title, body, close() {} })); }
-    }`);
+    };
+    navigator.serviceWorker.getRegistration = async () => ({ active: { postMessage: (one) => shown.push(one) } })`);
   await cleo.page.goto(`${site}?again`);
   await cleo.button('Notify me of mentions').click();
   await cleo.shows('nav .list b', 'Ada', 'Lisbon');
@@ -794,7 +794,7 @@ async function converse(t: TestContext, first: 'desktop' | 'phone') {
     ]),
   );
   await cleo.screenshot(`${first}-mention`);
-  await cleo.page.evaluate('shown[0].onclick()');
+  await cleo.page.evaluate('location.hash = new URLSearchParams({ room: shown[0].room, message: shown[0].message })');
   await cleo.reads('Tickets, @Cleo');
   await cleo.shows('.mention');
 

@@ -10,7 +10,7 @@ const read = (path: string) => readFileSync(join(import.meta.dirname, '../../exa
 
 test("the team chat's configuration of Vite adds only its service worker", () => {
   const own = read('../team-chat/web/vite.config.ts');
-  const common = own.replace(/^import .*pwa.*\n|^\/\/ Builds src\/sw[^]*?^};\n\n|, installable, \w+/gm, '');
+  const common = own.replace(/^\/\/ Builds src\/sw[^]*?^}\);\n\n|^.*(-pwa|src\/sw\.ts).*\n|, installable/gm, '');
   assert.equal(common, read('web/vite.config.ts'));
 });
 

@@ -91,24 +91,29 @@ const listCached = (page: Page) =>
 /** Replaces the browser's subscription with one of the local push service. */
 const subscribingTo = ({ endpoint, keys }: Device) => `{
   const subscription = {
-    endpoint: '${endpoint}',
-    get options() {
-      return { applicationServerKey: Uint8Array.fromBase64(localStorage.subscribed, { alphabet: 'base64url' }).buffer };
-    },
-    toJSON: () => ({ keys: ${JSON.stringify(keys)} }),
+    toJSON: () => ({ endpoint: '${endpoint}', keys: ${JSON.stringify(keys)} }),
     unsubscribe: async () => localStorage.removeItem('subscribed'),
   };
   PushManager.prototype.getSubscription = async () => (localStorage.subscribed ? subscription : null);
   PushManager.prototype.subscribe = async ({ applicationServerKey }) => {
-    localStorage.subscribed = applicationServerKey;
+    if ((localStorage.subscribed ??= applicationServerKey) !== applicationServerKey) {
+      throw new DOMException('a subscription with a different key exists', 'InvalidStateError');
+    }
     return subscription;
   };
 }`;
 
 /**
- * Returns a function that delivers a push to the page's service worker, and waits until it has been handled. Chromium
- * can drop a notification that it is about to show if a page lists the notifications meanwhile.
+ * Runs `cause`, and waits until the service worker has shown a notification. Chromium can drop a notification that it is
+ * about to show if a page lists the notifications meanwhile.
  */
+async function untilShown(page: Page, cause: () => Promise<unknown>) {
+  await page.evaluate('void (window.handled = new Promise((done) => (navigator.serviceWorker.onmessage = done)))');
+  await cause();
+  await page.evaluate('handled.then(() => {})');
+}
+
+/** Returns a function that delivers a push to the page's service worker, and waits until it has been handled. */
 async function connectToWorker(page: Page) {
   const cdp = await page.context().newCDPSession(page);
   const updated = new Promise<string>((done) =>
@@ -116,11 +121,8 @@ async function connectToWorker(page: Page) {
   );
   await cdp.send('ServiceWorker.enable');
   const target = { origin: new URL(page.url()).origin, registrationId: await updated };
-  return async (push: object) => {
-    await page.evaluate('void (window.handled = new Promise((done) => (navigator.serviceWorker.onmessage = done)))');
-    await cdp.send('ServiceWorker.deliverPushMessage', { ...target, data: JSON.stringify(push) });
-    await page.evaluate('handled.then(() => {})');
-  };
+  return (push: object) =>
+    untilShown(page, () => cdp.send('ServiceWorker.deliverPushMessage', { ...target, data: JSON.stringify(push) }));
 }
 
 const showsNotifications = (page: Page, ...texts: string[]) =>
@@ -270,6 +272,16 @@ test('a notification shows its text only to the user who is logged in', options,
   await ben.login('ben');
   await until(page, 'navigator.serviceWorker.controller');
   assert.equal(await offer.count(), 0);
+
+  // Until then, the open page passes a mention to the service worker.
+  const watching = "SELECT count(*) FROM system.live WHERE query LIKE '%team.mentions%' AND status = 'active'";
+  await eventually(async () => assert.equal(await root.value(watching), '1'), WAIT_MS);
+  await untilShown(page, () => say(3, 'No push yet, @Ben'));
+  await showsNotifications(page, 'Ada mentioned you: No push yet, @Ben');
+  await ben.open('Quiet');
+  await showsNotifications(page);
+  await ben.button('Back').click();
+
   await chat.startBackend(service.env);
   await eventually(async () => assert.equal(await root.value('SELECT count(*) FROM team.push_keys'), '1'), WAIT_MS);
   await page.reload();

@@ -1,24 +1,20 @@
 // Sends a push notification for each job of the topic team.pushes. A job is acknowledged after the push service has
 // accepted it, so a crash can repeat a notification, but loses none.
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { KalamError } from '@kalamdb/client';
-import { type Change, type createConsumerClient, type RunContext, runConsumer } from '@kalamdb/consumer';
+import { type Change, type ConsumerClient, type RunContext, runConsumer } from '@kalamdb/consumer';
 import { generateVAPIDKeys } from 'web-push';
 import type { PushText, TeamDevices, TeamPushKeys } from '../web/src/kalam';
-import { findService, isValidKey, post } from './webpush';
+import { findService, post } from './webpush';
 
 // These limits on running jobs keep a slow service, or a user's slow endpoints, from occupying the whole worker.
 const MAX_PER_USER = 20;
 const MAX_PER_SERVICE = 200;
-const CONCURRENCY = 1000;
 const MAX_DELIVERIES = 5; // of a job that has failed or was postponed, if its device has a newer one
 const POSTPONED = new Error('too many jobs are running');
 const running = new Set<{ user: string; service?: string }>();
 
-type Database = ReturnType<typeof createConsumerClient>;
-
 /** Returns the keys with which the backend signs its requests. New ones would invalidate all subscriptions. */
-async function loadKeys(db: Database): Promise<TeamPushKeys> {
+async function loadKeys(db: ConsumerClient): Promise<TeamPushKeys> {
   const { publicKey, privateKey } = generateVAPIDKeys();
   await db.sql`INSERT INTO team.push_keys VALUES (1, ${publicKey}, ${privateKey}) ON CONFLICT DO NOTHING`;
   const [keys] = await db.sql<TeamPushKeys>`SELECT id, public_key, private_key FROM team.push_keys`;
@@ -43,22 +39,20 @@ async function findNotification(job: RunContext, { user_id, endpoint, message }:
   return found as PushText | undefined;
 }
 
+// The lookup of a session fails if its account is deleted, or is an administrator, for whom a service cannot act.
+const STATE_AFTER_ERROR: Record<string, string> = { 42704: 'ended', 42501: 'unknown' };
+
 /** Returns the state of a session, which a logout, a new password or a ban ends. Only its user can look it up. */
-async function checkSession(job: RunContext, user: string, id: string): Promise<'active' | 'ended' | 'unknown'> {
-  try {
-    const rows = await job.asUser(user).sql`SELECT session_id FROM system.sessions WHERE session_id = ${id}`;
-    return rows.length > 0 ? 'active' : 'ended';
-  } catch (error) {
-    switch ((error as KalamError).sqlstate) {
-      case '42704': // The account is deleted.
-        return 'ended';
-      case '42501': // A service account cannot act for an administrator.
-        return 'unknown';
-      default:
-        throw error;
-    }
-  }
+function checkSession(job: RunContext, user: string, id: string): Promise<string> {
+  return job.asUser(user).sql`SELECT session_id FROM system.sessions WHERE session_id = ${id}`.then(
+    (rows) => (rows.length > 0 ? 'active' : 'ended'),
+    (error) => STATE_AFTER_ERROR[error.sqlstate] ?? Promise.reject(error),
+  );
 }
+
+/** Treats a device with an invalid public key like an expired one, because every encryption would fail. */
+const goneIfKeyIsInvalid = (error: NodeJS.ErrnoException) =>
+  error.code === 'ERR_CRYPTO_ECDH_INVALID_PUBLIC_KEY' ? 410 : Promise.reject(error);
 
 async function notify(job: RunContext, device: TeamDevices, keys: TeamPushKeys): Promise<void> {
   const { user_id: user, endpoint, message } = device;
@@ -67,33 +61,33 @@ async function notify(job: RunContext, device: TeamDevices, keys: TeamPushKeys):
     return;
   }
   const { session_id, room, title, body } = found;
-  // The page may have registered the device again since, with a new session.
-  const remove = () => job.sql`
-    DELETE FROM team.devices WHERE user_id = ${user} AND endpoint = ${endpoint} AND session_id = ${session_id}`;
-  const service = findService(endpoint);
   const session = await checkSession(job, user, session_id);
-  if (!service || !isValidKey(found.p256dh) || session === 'ended') {
-    await remove();
-    return;
-  }
-
-  const payload = JSON.stringify({ user, room, message, ...(session === 'active' && { title, body }) });
-  const status = await post({ ...found, endpoint }, payload, keys);
+  const text = JSON.stringify({ user, room, message, ...(session === 'active' && { title, body }) });
+  const status = session === 'ended' ? 410 : await post({ ...device, ...found }, text, keys).catch(goneIfKeyIsInvalid);
   if (status === 404 || status === 410) {
-    await remove();
+    // The page may have registered the device again since, with a new session.
+    await job.sql`
+      DELETE FROM team.devices WHERE user_id = ${user} AND endpoint = ${endpoint} AND session_id = ${session_id}`;
   } else if (status === 429 || status >= 500) {
-    throw new Error(`the service ${service} responded with status ${status}`);
+    throw new Error(`the service ${findService(endpoint)} responded with status ${status}`);
   } else if (status >= 300) {
-    console.warn(`push: the service ${service} rejected a notification with status ${status}`);
+    console.warn(`push: the service ${findService(endpoint)} rejected a notification with status ${status}`);
   }
 }
 
-/** Works like `notify`, but postpones the job if too many are running for its user or its service. */
-async function notifyWithinLimits(job: RunContext, device: TeamDevices, keys: TeamPushKeys): Promise<void> {
-  const entry = { user: device.user_id, service: findService(device.endpoint) };
-  const others = [...running];
-  const ofUser = others.filter(({ user }) => user === entry.user).length;
-  const ofService = others.filter(({ service }) => service === entry.service).length;
+/** Runs a job, or postpones it if too many are running for its user or its service. */
+async function runJob(job: RunContext, { data: device, message }: Change<TeamDevices>, keys: TeamPushKeys) {
+  const { user_id: user, endpoint } = device;
+  // Only a device's newest job is retried for long, because a large backlog would block the topic.
+  if (message.delivery_count > MAX_DELIVERIES) {
+    const [newest] = await job.sql`SELECT message FROM team.devices WHERE user_id = ${user} AND endpoint = ${endpoint}`;
+    if (newest?.message !== device.message) {
+      return console.warn(`push: skipped a notification for ${user}, because a newer one follows`);
+    }
+  }
+  const entry = { user, service: findService(endpoint) };
+  const ofUser = [...running].filter((other) => other.user === user).length;
+  const ofService = [...running].filter((other) => other.service === entry.service).length;
   if (ofUser >= MAX_PER_USER || ofService >= MAX_PER_SERVICE) {
     throw POSTPONED;
   }
@@ -101,24 +95,7 @@ async function notifyWithinLimits(job: RunContext, device: TeamDevices, keys: Te
   await notify(job, device, keys).finally(() => running.delete(entry));
 }
 
-/** Runs a job. Only a device's newest job is retried for long, because a large backlog would block the topic. */
-async function runJob(job: RunContext, { data: device, message }: Change<TeamDevices>, keys: TeamPushKeys) {
-  try {
-    await notifyWithinLimits(job, device, keys);
-  } catch (error) {
-    if (message.delivery_count < MAX_DELIVERIES) {
-      throw error;
-    }
-    const [newest] = await job.sql`
-      SELECT message FROM team.devices WHERE user_id = ${device.user_id} AND endpoint = ${device.endpoint}`;
-    if (newest?.message === device.message) {
-      throw error;
-    }
-    console.warn(`push: skipped a notification for ${device.user_id}, because a newer one follows: ${error}`);
-  }
-}
-
-export async function sendPushes(db: Database, stopSignal: AbortSignal): Promise<void> {
+export async function sendPushes(db: ConsumerClient, stopSignal: AbortSignal): Promise<void> {
   const keys = await loadKeys(db).catch((error) => console.warn(`push: cannot load the keys: ${error}`));
   if (!keys) {
     await sleep(2000);
@@ -130,7 +107,7 @@ export async function sendPushes(db: Database, stopSignal: AbortSignal): Promise
     topic: 'team.pushes',
     groupId: 'push',
     start: 'earliest',
-    concurrency: CONCURRENCY,
+    concurrency: 1000,
     orderBy: ({ partition_id, offset }) => `${partition_id} ${offset}`, // No job waits for another.
     // After an error, the topic delivers the job again, with a delay that grows from one second to five minutes.
     retry: { maxAttempts: 1, maxBackoffMs: 1000 },

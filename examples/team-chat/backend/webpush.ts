@@ -1,5 +1,4 @@
 // Posts a notification to a browser's push service. Users choose the URL, so nothing about it is trusted.
-import { ECDH } from 'node:crypto';
 import { resolve4, resolve6 } from 'node:dns/promises';
 import { request } from 'node:https';
 import { BlockList, isIP, type LookupFunction } from 'node:net';
@@ -23,16 +22,6 @@ export function findService(endpoint: string): string | undefined {
   return SERVICES.find((name) => (name.startsWith('.') ? url.hostname.endsWith(name) : url.hostname === name));
 }
 
-/** Returns true if a device's public key is a point of the curve. Otherwise, every encryption would fail. */
-export function isValidKey(key: string): boolean {
-  try {
-    ECDH.convertKey(key, 'prime256v1', 'base64url');
-    return true;
-  } catch {
-    return false;
-  }
-}
-
 const PRIVATE = new BlockList();
 for (const range of `0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.168.0.0/16
   224.0.0.0/3 ::/127 fc00::/7 fe80::/9`.split(/\s+/)) {
@@ -47,10 +36,7 @@ for (const range of `0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/
 const lookupPublic: LookupFunction = async (host, options, done) => {
   const results = await Promise.all([resolve4(host).catch(() => []), resolve6(host).catch(() => [])]);
   const found = results.flat().map((address) => ({ address, family: isIP(address) }));
-  if (
-    found.length === 0 ||
-    found.some(({ address, family }) => PRIVATE.check(address, family === 6 ? 'ipv6' : 'ipv4'))
-  ) {
+  if (found.length === 0 || found.some(({ address, family }) => PRIVATE.check(address, `ipv${family as 4 | 6}`))) {
     done(new Error(`${host} has no address, or a private one`), '');
   } else {
     done(null, options.all ? found : found[0].address, found[0].family);
@@ -58,18 +44,16 @@ const lookupPublic: LookupFunction = async (host, options, done) => {
 };
 
 /** Encrypts and posts a payload, and returns the HTTP status. Follows no redirect, and waits at most ten seconds. */
-export async function post(
-  device: Pick<TeamDevices, 'endpoint' | 'p256dh' | 'auth'>,
-  text: string,
-  keys: TeamPushKeys,
-) {
+export async function post({ endpoint, p256dh, auth }: TeamDevices, text: string, keys: TeamPushKeys) {
+  if (!findService(endpoint)) {
+    return 410; // The caller then removes the device, as after a subscription has expired.
+  }
   const vapidDetails = { subject: CONTACT, publicKey: keys.public_key, privateKey: keys.private_key };
-  const subscription = { endpoint: device.endpoint, keys: device };
+  const subscription = { endpoint, keys: { p256dh, auth } };
   const { headers, body } = generateRequestDetails(subscription, text, { vapidDetails, TTL: 86_400, urgency: 'high' });
   const options = { method: 'POST', headers, lookup: lookupPublic, signal: AbortSignal.timeout(10_000) };
   return new Promise<number>((resolve, reject) => {
-    request(device.endpoint, options, (response) => resolve(response.resume().statusCode!))
-      .on('error', reject)
-      .end(body);
+    const sending = request(endpoint, options, (response) => resolve(response.resume().statusCode!));
+    sending.on('error', reject).end(body);
   });
 }

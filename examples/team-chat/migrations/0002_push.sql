@@ -8,10 +8,15 @@ CREATE FUNCTION team.find_push_key() RETURNS TEXT LANGUAGE sql SECURITY DEFINER 
   SELECT public_key FROM team.push_keys;
 $$;
 
+-- Limits a user's registrations. A quota on `devices` would also charge the senders for their triggers' updates.
+CREATE TABLE team.registrations (
+  user_id TEXT PRIMARY KEY DEFAULT CURRENT_USER() REFERENCES team.people ON DELETE CASCADE, total INT NOT NULL DEFAULT 1
+) WITH (OWNER_COLUMN = 'user_id', USER_WRITES = '100 per day');
+
 -- The primary key includes the user, so a user who registers another's endpoint cannot replace that registration.
 -- `session_id` is the login that registered the device, and `message` is the id of its newest message.
 CREATE TABLE team.devices (
-  user_id TEXT DEFAULT CURRENT_USER() REFERENCES team.people ON DELETE CASCADE,
+  user_id TEXT DEFAULT CURRENT_USER() REFERENCES team.registrations ON DELETE CASCADE,
   endpoint TEXT CHECK (octet_length(endpoint) <= 850), -- A primary key can have 1,024 bytes.
   p256dh TEXT NOT NULL CHECK (p256dh ~ '^[A-Za-z0-9_-]{87}$'),
   auth TEXT NOT NULL CHECK (auth ~ '^[A-Za-z0-9_-]{22}$'),
@@ -20,11 +25,6 @@ CREATE TABLE team.devices (
   message BIGINT,
   PRIMARY KEY (user_id, endpoint)
 ) WITH (OWNER_COLUMN = 'user_id');
-
--- Limits a user's registrations. A quota on `devices` would also charge the senders for their triggers' updates.
-CREATE TABLE team.registrations (
-  user_id TEXT PRIMARY KEY DEFAULT CURRENT_USER() REFERENCES team.people ON DELETE CASCADE, total INT NOT NULL DEFAULT 1
-) WITH (OWNER_COLUMN = 'user_id', USER_WRITES = '100 per day');
 
 -- Registers a device, and keeps the user's ten newest. A page repeats the call whenever it connects.
 CREATE FUNCTION team.add_device(url TEXT, public_key TEXT, secret TEXT, sid TEXT) RETURNS VOID
@@ -63,7 +63,9 @@ CREATE FUNCTION team.push_direct() RETURNS trigger LANGUAGE plpgsql SECURITY DEF
 DECLARE recipient TEXT;
 BEGIN
   SELECT peer INTO recipient FROM team.members WHERE user_id = NEW.sender AND room = NEW.room;
-  IF recipient IS NOT NULL THEN
+  IF recipient IS NULL THEN RETURN NULL; END IF;
+  PERFORM FROM team.registrations WHERE user_id = recipient; -- This costs less than an update of no devices.
+  IF FOUND THEN
     UPDATE team.devices SET message = NEW.id WHERE user_id = recipient AND message IS DISTINCT FROM NEW.id;
   END IF;
   RETURN NULL;

@@ -14,7 +14,6 @@ const installable = VitePWA({
   injectRegister: 'script-defer',
   manifest: {
     name: 'Team Chat',
-    short_name: 'Team Chat',
     theme_color: '#5548d9',
     icons: [
       { src: 'icon-192.png', sizes: '192x192', type: 'image/png' },
@@ -24,21 +23,14 @@ const installable = VitePWA({
   },
 });
 
-// In development, main.tsx registers the source file itself, because the policy blocks VitePWA's inline script.
-const workerInDevelopment = {
-  name: 'worker-in-development',
-  config: () => ({
-    server: { headers: { 'Service-Worker-Allowed': '/' } },
-    optimizeDeps: { entries: ['index.html', 'src/sw.ts'] },
-  }),
-};
-
 export default defineConfig({
-  plugins: [react(), contentSecurityPolicy(database.target), installable, workerInDevelopment],
+  plugins: [react(), contentSecurityPolicy(database.target), installable],
   build: { assetsInlineLimit: 0 }, // The policy would block a small font that the build has turned into a data: URL.
   clearScreen: false,
   envPrefix: ['VITE_', 'KALAMDB_URL'], // The prefix KALAMDB_ would expose the backend's password to the page.
+  optimizeDeps: { entries: ['index.html', 'src/sw.ts'] },
   server: {
+    headers: { 'Service-Worker-Allowed': '/' }, // lets src/sw.ts control the whole page in development
     // deploy/Caddyfile forwards the same paths. The first match applies.
     proxy: {
       '/v1/': database,

@@ -83,6 +83,7 @@ test('a message of the template team-chat stays on the writer thread', async () 
   // So does a direct message, which adds a job for each device of its recipient.
   await root.all(`INSERT INTO team.people VALUES ('bob', 'Bob');
     UPDATE team.members SET peer = 'bob' WHERE user_id = 'eve';
+    INSERT INTO team.registrations VALUES ('bob');
     INSERT INTO team.devices VALUES ('bob', 'phone', repeat('a', 87), repeat('a', 22), 'session')`);
   await assertOnWriter(() => withKey(eve, sql, [null, 'Hello', null, room]));
   assert.equal(

@@ -1,4 +1,5 @@
 // Selects the page from the URL's fragment: #room=ID&message=ID, #join=CODE, #settings, or an account email's link.
+import type { User } from '@kalamdb/client';
 import { useLiveQuery, useUser } from '@kalamdb/react';
 import { useEffect, useSyncExternalStore } from 'react';
 import { ChoosePassword, ConfirmAddress, Login, Settings, Welcome } from './Account';
@@ -49,16 +50,12 @@ export function App() {
   if (page === 'change') {
     return <ConfirmAddress token={value} />;
   }
-  return (
-    <Chat key={user.id} user={user.id} page={page} value={value} message={message} email={user.email ?? user.id} />
-  );
+  return <Chat key={user.id} user={user} page={page} value={value} message={message} />;
 }
 
-type ChatProps = { user: string; page: string; value: string; message?: string; email: string };
-
-function Chat({ user, page, value, message, email }: ChatProps) {
+function Chat({ user, page, value, message }: { user: User; page: string; value: string; message?: string }) {
   const profile = useLiveQuery(PROFILE);
-  const inbox = useInbox(user, value);
+  const inbox = useInbox(user.id, value);
   const [me] = profile.rows;
   const room = inbox.rows.find(({ id }) => id === value);
   const unread = inbox.rows.reduce((sum, one) => sum + one.unread, 0);
@@ -79,7 +76,7 @@ function Chat({ user, page, value, message, email }: ChatProps) {
       {page === 'settings' && (
         <main>
           <Back />
-          <Settings email={email} onDeleted={() => discardDrafts(user)} />
+          <Settings email={user.email ?? user.id} onDeleted={() => discardDrafts(user.id)} />
         </main>
       )}
       <div className="empty">

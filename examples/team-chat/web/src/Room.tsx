@@ -167,9 +167,7 @@ export function Room({ me, room, inbox, linked }: Props) {
           <small className="typing">
             {live && typists.map(({ sender }) => `${nameOf(sender)} is typing…`).join(' ')}
           </small>
-          {(inbox.isOffline || messages.status === 'reconnecting') && (
-            <p role="status">Reconnecting. Your messages will be sent later.</p>
-          )}
+          {inbox.isOffline && <p role="status">Reconnecting. Your messages will be sent later.</p>}
           <Alert error={messages.error ?? membersError ?? opening.error} />
           <Unsaved />
           {room.status === 'closed' ? (

@@ -292,14 +292,7 @@ declare global {
 
 /** The types of each query in the program, by its text. They are `never` if it is invalid. */
 export interface Queries {
-  '\n      SELECT message FROM team.devices WHERE user_id = $1 AND endpoint = $2': {
-    params: [string | null, string | null];
-    row: {
-      message: string | null;
-    };
-    table: 'team.devices';
-  };
-  '\n    DELETE FROM team.devices WHERE user_id = $1 AND endpoint = $2 AND session_id = $3': {
+  '\n      DELETE FROM team.devices WHERE user_id = $1 AND endpoint = $2 AND session_id = $3': {
     params: [string | null, string | null, string | null];
     row: never;
   };
@@ -455,6 +448,13 @@ export interface Queries {
       private_key: string;
     };
     table: 'team.push_keys';
+  };
+  'SELECT message FROM team.devices WHERE user_id = $1 AND endpoint = $2': {
+    params: [string | null, string | null];
+    row: {
+      message: string | null;
+    };
+    table: 'team.devices';
   };
   'SELECT room, number, message, sender, preview FROM team.latest': {
     params: [];

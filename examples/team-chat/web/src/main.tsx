@@ -5,8 +5,9 @@ import { createRoot } from 'react-dom/client';
 import { App } from './App';
 import { client } from './client';
 
+// In development, the content security policy blocks the inline script with which VitePWA would register the worker.
 if (import.meta.env.DEV) {
-  navigator.serviceWorker?.register('/src/sw.ts', { scope: '/', type: 'module' }); // See vite.config.ts.
+  navigator.serviceWorker?.register('/src/sw.ts', { scope: '/', type: 'module' });
 }
 
 createRoot(document.getElementById('root')!).render(

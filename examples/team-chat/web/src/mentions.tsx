@@ -4,10 +4,10 @@ import { useEffect, useRef } from 'react';
 import { client, ignore } from './client';
 import type { TeamMentions } from './kalam';
 import { ASSISTANT } from './Message';
-import { findSubscription } from './push';
+import { findSubscription, findWorker } from './push';
 import { DISMISS_MENTIONS, MENTION_TEXT, MENTIONS, MUTED } from './queries';
 
-/** Notifies the user from the open page, if the device has no push. */
+/** Lets the service worker show a mention, if the device has no push. */
 async function notify({ room, message }: TeamMentions) {
   const user = client.currentUser()?.id;
   if ((await findSubscription()) || (await client.sql(MUTED, [room])).length > 0) {
@@ -15,15 +15,7 @@ async function notify({ room, message }: TeamMentions) {
   }
   const [{ sender, name, body }] = await client.sql(MENTION_TEXT, [message]);
   const title = sender === ASSISTANT ? 'Reply from the assistant' : `${name ?? 'A former member'} mentioned you`;
-  // Notifications with the same tag replace each other, so several tabs show only one.
-  const notification = new Notification(title, { body: body!, tag: message });
-  const stop = client.onUser((now) => now?.id === user || notification.close());
-  notification.onclose = stop;
-  notification.onclick = () => {
-    focus();
-    location.assign(`#room=${room}&message=${message}`);
-    notification.close();
-  };
+  (await findWorker())?.active?.postMessage({ user, room, message, title, body });
 }
 
 /** Returns the unread mentions. Notifies the user of each new one, unless its room is open and has the focus. */

@@ -16,8 +16,8 @@ function load(watch: { subscribe(listener: (snapshot: { status: string }) => voi
 export function usePreload(rooms: InboxRow[], isLive: boolean) {
   const loaded = useRef(new Set<string>());
   useEffect(() => {
-    for (const { id, unread } of isLive ? rooms : []) {
-      if (unread > 0 && !loaded.current.has(id) && loaded.current.size < MAX_ROOMS) {
+    for (const { id, unread } of rooms) {
+      if (isLive && unread > 0 && !loaded.current.has(id) && loaded.current.size < MAX_ROOMS) {
         loaded.current.add(id);
         load(client.watch(MESSAGES, [id, PAGE], { table: 'team.messages' }));
         load(client.watch(MEMBERS, [id]));

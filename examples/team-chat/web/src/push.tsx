@@ -3,12 +3,12 @@ import { useLiveQuery } from '@kalamdb/react';
 import { useEffect, useState } from 'react';
 import { client, ignore } from './client';
 import { IconButton } from './icons';
-import { readUser, writeUser } from './login';
 import { ADD_DEVICE, MUTE, MUTED, PUSH_KEY, UNMUTE } from './queries';
 import { save } from './Unsaved';
 import { Alert, useAction } from './ui';
+import { readUser, writeUser } from './workerUser';
 
-const findWorker = async () => navigator.serviceWorker?.getRegistration();
+export const findWorker = async () => navigator.serviceWorker?.getRegistration();
 export const findSubscription = async () => (await findWorker())?.pushManager?.getSubscription();
 const findNotifications = async () => (await (await findWorker())?.getNotifications?.()) ?? [];
 
@@ -26,39 +26,34 @@ client.onUser((user) => {
   userChanged = userChanged.then(() => changeUser(user?.id)).catch(console.warn);
 });
 
-/** Registers a subscription for the current session, whose id is a claim of the access token. */
-async function register(subscription: PushSubscription) {
-  const { keys } = subscription.toJSON();
+/** Subscribes unless the browser already has, and registers the device with the session of the access token. */
+async function register(applicationServerKey: string) {
+  const { pushManager } = await navigator.serviceWorker.ready;
+  const { endpoint, keys } = (await pushManager.subscribe({ userVisibleOnly: true, applicationServerKey })).toJSON();
   const claims = (await client.accessToken()).split('.')[1];
   const { sid } = JSON.parse(atob(claims.replaceAll('-', '+').replaceAll('_', '/')));
-  await client.sql(ADD_DEVICE, [subscription.endpoint, keys!.p256dh, keys!.auth, sid], { repeatable: true });
+  await client.sql(ADD_DEVICE, [endpoint!, keys!.p256dh, keys!.auth, sid], { repeatable: true });
 }
 
-/** Returns the backend's public key for which a subscription was created, in base64url. */
-function keyOf({ options }: PushSubscription) {
-  const base64 = btoa(String.fromCharCode(...new Uint8Array(options.applicationServerKey!)));
-  return base64.replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
-}
+/** Returns true if `subscribe` has failed because the subscription is for earlier keys, as after a reset. */
+const hasOtherKey = (error: Error) => error.name === 'InvalidStateError';
 
 /** Shows a button that enables notifications. Without push, they appear only while the page is open. */
 export function EnableNotifications({ isLive }: { isLive: boolean }) {
-  const [permission, setPermission] = useState(globalThis.Notification?.permission);
-  const [offer, setOffer] = useState<{ manager: PushManager; key: string }>();
+  const permission = globalThis.Notification?.permission;
+  const [offer, setOffer] = useState<string | null>(); // the backend's public key, if the device can subscribe
   const { run, busy, error } = useAction();
 
   // A new password starts a new session and reconnects, so each connection registers the device again.
   useEffect(() => {
     async function check() {
-      const { pushManager: manager } = await navigator.serviceWorker.ready;
-      await userChanged;
+      await Promise.all([navigator.serviceWorker.ready, userChanged]);
       const [{ key }] = await client.sql(PUSH_KEY);
-      const subscription = await manager.getSubscription();
-      if (subscription && (!key || key === keyOf(subscription))) {
-        await register(subscription);
-      } else {
-        await subscription?.unsubscribe(); // The push service would reject the new keys, as after a reset.
-        setOffer(key ? { manager, key } : undefined);
+      const subscription = await findSubscription();
+      if (key && subscription) {
+        await register(key).catch((e) => (hasOtherKey(e) ? subscription.unsubscribe() : Promise.reject(e)));
       }
+      setOffer((await findSubscription()) ? null : key);
     }
     if (isLive && 'PushManager' in globalThis) {
       check().catch(console.warn);
@@ -67,11 +62,9 @@ export function EnableNotifications({ isLive }: { isLive: boolean }) {
 
   // Browsers accept a request for the permission only after a click.
   async function enable() {
-    const choice = await Notification.requestPermission();
-    setPermission(choice);
-    if (offer && choice === 'granted') {
-      await register(await offer.manager.subscribe({ userVisibleOnly: true, applicationServerKey: offer.key }));
-      setOffer(undefined);
+    if ((await Notification.requestPermission()) === 'granted' && offer) {
+      await register(offer);
+      setOffer(null);
     }
   }
   return (
