@@ -367,25 +367,6 @@ test("a tab without storage does not trust the device's clock for a write that p
   assert.deepEqual(await bodies(), ['old']);
 });
 
-test('a tab without storage does not send a stored write while a tab of version 0.1.0 is open', async (t) => {
-  const net = await setUp(t);
-  const held = [`kalamdb ${server.url} ann v2`, `kalamdb ${server.url} ann`].map((name) => ({ name }));
-  const query = t.mock.fn(async () => ({ held }));
-  Object.defineProperty(navigator, 'locks', { value: { query }, configurable: true });
-  t.after(() => Reflect.deleteProperty(navigator, 'locks'));
-  net.fault = 'offline';
-  const page = await open(t);
-  const writing = page.write('stored');
-  await eventually(() => assert.ok(net.nFailed > 0));
-  page.fault = 'fail';
-  net.fault = '';
-  await eventually(() => assert.ok(query.mock.callCount() > 1));
-  assert.deepEqual(net.sent, []);
-  held.pop();
-  await writing;
-  assert.deepEqual(await bodies(), ['stored']);
-});
-
 test('a tab without storage sends a new write although the last response is days old', async (t) => {
   const net = await setUp(t);
   const page = await open(t);

@@ -11,13 +11,16 @@
 //     removed     by another tab, without notice           nowhere: this tab sends it only to obtain the response
 //
 // If a write is unreadable or removed, another tab may have made an attempt that this tab cannot read. The earliest time
-// of such an attempt then counts as the first one. Version 0.1.0 reads only `sentAt` in the write's record.
+// of such an attempt then counts as the first one.
+//
+// Version 0.1.0 reads only `sentAt` in the write's record, and its tabs cannot be detected. `toRecord` in outbox.ts
+// therefore sets that field in advance. A write that version 0.1.0 has stored lacks it, and waits while it is unreadable.
 //
 // A tab claims a stored write for a few seconds. That only avoids redundant requests, so any doubtful claim is ignored.
 import { MAX_LATE_MS } from './attempt.js';
 import type { Database, FirstAttempt } from './database.js';
 import { newKey } from './http.js';
-import { readWrite, type Outbox, type Stored } from './outbox.js';
+import { readWrite, toRecord, type Outbox, type Stored } from './outbox.js';
 import type { Records } from './storage.js';
 import { stopwatch } from './timers.js';
 
@@ -58,16 +61,7 @@ const attemptAt = (date?: number, agoMs = 0): FirstAttempt => ({
   serverSentAt: date && date - agoMs,
 });
 
-/**
- * Returns true if a tab of version 0.1.0 holds a lock of tabs.ts, whose names have since got a protocol number. That tab
- * would ignore an attempt that is recorded beside the session. A tab that does not share its connection is undetectable.
- */
-async function hasOldTab(database: string): Promise<boolean> {
-  const { held = [] } = (await globalThis.navigator?.locks?.query().catch(() => undefined)) ?? {};
-  return held.some(({ name = '' }) => name.startsWith(`kalamdb ${database} `) && !/ v\d+( |$)/.test(name));
-}
-
-export function createClaims(name: string, outbox: Outbox, database: Database): Claims {
+export function createClaims(outbox: Outbox, database: Database): Claims {
   const me = newKey();
   let seen: { claimedUntil: number; age(): number } | undefined; // the last claim of another tab
 
@@ -137,8 +131,8 @@ export function createClaims(name: string, outbox: Outbox, database: Database): 
     if (!before.sentAt && hasExpired(write, date)) {
       return 'wait'; // only the storage can show that the write was never attempted
     }
-    if (database.isShared && (await hasOldTab(name))) {
-      return 'wait';
+    if (database.isShared && !known.isGuarded) {
+      return 'wait'; // a tab of version 0.1.0 would not learn of the attempt
     }
     await database.writeAttempt(write.key, write).catch((error) => {
       if (!before.sentAt) {
@@ -214,7 +208,7 @@ export function createClaims(name: string, outbox: Outbox, database: Database): 
         await outbox.transact(async (records) => {
           const stored = await readWrite(records, known.id!, [known]);
           if (stored?.key === key && isMine(stored)) {
-            await records.put(known.id!, { ...stored, sentAt: undefined });
+            await records.put(known.id!, toRecord({ ...stored, sentAt: undefined }));
           }
         });
       }

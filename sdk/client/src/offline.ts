@@ -231,7 +231,7 @@ function attachQueue(
     if (!tokens.isSameUser(user, await uid())) {
       throw userChanged();
     }
-    return { ...write, epoch: outbox.epoch };
+    return { ...write, epoch: outbox.epoch, ...(database.isShared && { isGuarded: true }) };
   }
 
   /** Returns the waiting write that `write` repeats, if any. Throws like `prepare` if a different one has its key. */

@@ -32,7 +32,31 @@ export interface Stored extends QueuedWrite, FirstAttempt {
   claimedUntil?: number;
   /** The server's time in the last response before the write was made, if its tab had received one. */
   notBefore?: number;
+  /** True if version 0.1.0 never sees the write without `sentAt`; see `toRecord`. That version's writes lack it. */
+  isGuarded?: boolean;
 }
+
+/** A write as other tabs see it. If `unsentState` equals its `stateOf`, then `sentAt` is not a real attempt. */
+type WriteRecord = Stored & { unsentState?: string };
+
+/** Returns a string that changes whenever a tab of version 0.1.0 claims or rewrites a waiting write. */
+const stateOf = ({ claimedUntil, row }: Stored) => JSON.stringify([claimedUntil, row?.keys]);
+
+/**
+ * Converts a write for the storage and for other tabs. Version 0.1.0 ignores the attempts that are recorded beside the
+ * session, so it is shown an attempt at the write's creation, and stops sending the write 23 hours after that.
+ */
+export const toRecord = (write: Stored): WriteRecord =>
+  write.isGuarded && !write.sentAt
+    ? { ...write, sentAt: +write.createdAt, serverSentAt: undefined, unsentState: stateOf(write) }
+    : write;
+
+/** Reverses `toRecord`, unless a tab of version 0.1.0 may have sent the write, which it would not have recorded. */
+const fromRecord = ({ unsentState, ...write }: WriteRecord): Stored =>
+  unsentState === stateOf(write) ? { ...write, sentAt: undefined } : write;
+
+const convert = (updates: readonly Update[], to: (write: Stored) => Stored): Update[] =>
+  updates.map((update) => ({ ...update, write: update.write && to(update.write) }));
 
 const superseded = () => new Error('the write was changed or removed meanwhile');
 
@@ -167,7 +191,7 @@ export async function readWrite(records: Records, id: RecordKey, loaded: Stored[
     const empty = { key: `corrupt ${id}`, user: UNKNOWN_USER, request: {}, createdAt: 0, error: packed(error) };
     return loaded.find((one) => one.id === id) ?? empty;
   })) as Stored | undefined;
-  return write && { ...write, id, createdAt: new Date(write.createdAt) };
+  return write && { ...fromRecord(write), id, createdAt: new Date(write.createdAt) };
 }
 
 /**
@@ -176,11 +200,11 @@ export async function readWrite(records: Records, id: RecordKey, loaded: Stored[
  */
 async function save(records: Records, before?: Stored, write?: Stored): Promise<Stored | undefined> {
   if (!before) {
-    return write && { ...write, id: write.id ?? (await records.add(write)) };
+    return write && { ...write, id: write.id ?? (await records.add(toRecord(write))) };
   }
   const { id, sentAt, serverSentAt, claimedBy, error } = before;
   const after = write && { ...write, id, ...(sentAt && !error && { sentAt, serverSentAt, claimedBy }) };
-  await (after ? records.put(id!, after) : records.delete(id!));
+  await (after ? records.put(id!, toRecord(after)) : records.delete(id!));
   return after;
 }
 
@@ -237,7 +261,7 @@ export function createOutbox(
   }
 
   function announce(updates: readonly Update[]): void {
-    channel?.postMessage(updates.filter(({ write }) => !write || write.id));
+    channel?.postMessage(convert(updates, toRecord).filter(({ write }) => !write || write.id));
     applyAll(updates);
   }
 
@@ -295,7 +319,7 @@ export function createOutbox(
     channel.onmessage = ({ data }: MessageEvent<Update[]>) =>
       outbox.exclusively(async () => {
         // If this tab has a different write with the same key, it still sends that, and the server rejects one of them.
-        const related = data.filter(
+        const related = convert(data, fromRecord).filter(
           ({ key, write, digest = write?.digest }) => !differ(known.get(key)?.digest, digest),
         );
         // Without the stored writes, this tab could send a new write of another tab before its earlier ones.

@@ -142,7 +142,7 @@ export function createSender(
   onConflict: QueueOptions['onConflict'],
 ): (skipsBackoff?: boolean) => Promise<void> {
   const { callers } = outbox;
-  const { next, markUnsent } = createClaims(servers.name, outbox, database);
+  const { next, markUnsent } = createClaims(outbox, database);
   let isSending = false;
   let isNew = false; // a write was queued since this tab last tried to claim one for sending
   let uncertain: { key: string; error: KalamError } | undefined; // the last write that may have run although it has failed
