@@ -21,6 +21,7 @@ import {
 } from './outbox.js';
 import { isSameOwner } from './owner.js';
 import { createSender, MAX_QUEUED } from './sender.js';
+import { normalize } from './servers.js';
 import { namesOf } from './statements.js';
 import type { DeviceStorage } from './storage.js';
 import type { Device } from './store.js';
@@ -162,13 +163,24 @@ function digestOf(write: Stored): number {
 type Host = Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run' | 'keys'> & { storage?: DeviceStorage | null };
 type Attached = AttachedQueue & Pick<WriteQueue, 'retry' | 'discard'>;
 
+const databaseName = (url: string) => `kalamdb ${normalize(url)}`;
+
+/**
+ * Returns the id of the last user of a queue for `url` in this browser. Returns undefined after a logout, or if the
+ * storage fails. It needs no client, so a service worker can call it.
+ */
+export async function readLastUser(url: string): Promise<string | undefined> {
+  const reading = createDatabase(databaseName(url)).read('user');
+  return (await reading.catch(() => undefined)) as string | undefined;
+}
+
 function attachQueue(
   core: Host,
   { onConflict, rows: cacheRows = true }: QueueOptions,
   changed: (outbox: Outbox) => void,
 ): Attached {
   const { servers, namespace, tokens, run } = core;
-  const name = `kalamdb ${servers.name}`;
+  const name = databaseName(servers.name);
   const database = createDatabase(name, core.storage);
   const writes = createWrites(namespace);
   const outbox = createOutbox(name, tokens, database, writes, changed);

@@ -46,8 +46,11 @@ const SEARCH_MS = 60_000;
 
 const nodeGroup = (headers: Headers) => headers.get('x-kalam-node-group');
 
+/** Returns a URL in the form that `Servers.name` has. */
+export const normalize = (url: string | URL) => new URL(url).href.replace(/\/+$/, '');
+
 export function createServers(urls: string | readonly string[], directRouting = true, timeoutMs?: number): Servers {
-  const [name = '', ...others] = [urls].flat().map((url) => new URL(url).href.replace(/\/+$/, ''));
+  const [name = '', ...others] = [urls].flat().map(normalize);
   // Each client shuffles the fallback URLs, so that the clients of a failed server spread over the remaining ones.
   const all = [name, ...others.sort(() => Math.random() - 0.5)];
   let position = 0;
