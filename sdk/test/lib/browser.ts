@@ -61,6 +61,7 @@ export async function buildPage(dir: string, { env = {}, packages = root, sdk = 
     alias: { react: join(packages, 'node_modules/react') }, // the page and the SDK must use the same copy
     define: { 'import.meta.env': JSON.stringify(env) },
     jsx: 'automatic',
+    loader: { '.woff2': 'empty', '.woff': 'empty', '.ttf': 'empty' }, // the fonts of formulas
     outdir: dir,
     write: false,
   });
