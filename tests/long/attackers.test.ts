@@ -4,7 +4,7 @@
 // Runs alone: it measures that user's latency.
 import assert from 'node:assert/strict';
 import { fork } from 'node:child_process';
-import { once } from 'node:events';
+import { EventEmitter, once } from 'node:events';
 import { loadavg } from 'node:os';
 import { test, type TestContext } from 'node:test';
 import type WebSocket from 'ws';
@@ -119,15 +119,26 @@ async function subscribe(target: Target, caller: Caller): Promise<WebSocket> {
   return ws;
 }
 
-/** Joins a private topic of the caller alone, and one to which every account may send. */
-async function joinPrivately(target: Target, caller: Caller): Promise<WebSocket> {
+/** Joins a private topic. `echo` sends a broadcast, and waits for it, with little work for each flooding message. */
+async function joinPrivately(target: Target, caller: Caller, topic: string) {
   const ws = await open(target, caller);
   const config = { private: true, broadcast: { self: true } };
-  for (const topic of ['honest', 'open']) {
-    ws.send(phoenix(topic, 'phx_join', { access_token: caller.token, config }));
-    await receive(ws, 'phx_reply');
-  }
-  return ws;
+  ws.send(phoenix(topic, 'phx_join', { access_token: caller.token, config }));
+  await receive(ws, 'phx_reply');
+
+  const echoes = new EventEmitter();
+  const channel = {
+    ws,
+    strangers: 0,
+    echo(n: number) {
+      ws.send(phoenix(topic, 'broadcast', { event: `echo ${n}`, payload: topic === 'honest' ? SECRET : null }));
+      return once(echoes, `echo ${n}`, { signal: AbortSignal.timeout(10_000) });
+    },
+  };
+  ws.on('message', (data: Buffer) =>
+    data.includes('"echo ') ? echoes.emit(JSON.parse(`${data}`).payload.event) : channel.strangers++,
+  );
+  return channel;
 }
 
 async function run(t: TestContext, isSupabase: boolean): Promise<void> {
@@ -135,9 +146,10 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
   const target = { url: server.url, isSupabase };
   const honest = { address: '198.51.100.1', token: users.pop()!.token };
   const ws = await subscribe(target, honest);
-  const privateWs = isSupabase ? await joinPrivately(target, honest) : undefined;
-  let forgeries = 0;
-  privateWs?.on('message', (data: Buffer) => (forgeries += Number(/realtime:honest.*"(forged|e)"/.test(`${data}`))));
+  // Only the honest user may use the first topic, and every account may use the second.
+  const [own, shared] = await Promise.all(
+    (isSupabase ? ['honest', 'open'] : []).map((topic) => joinPrivately(target, honest, topic)),
+  );
   const { admin } = connect(server, secretKey).auth;
   const callers = Array.from({ length: 24 }, (_, i) => ({ address: `203.0.113.${i + 1}`, token: users[i]?.token }));
   const env = { ...process.env, KL_IT_ATTACKERS: JSON.stringify({ target, callers: [...callers, ...sharers] }) };
@@ -178,11 +190,8 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     if (isSupabase) {
       ws.send(phoenix('honest', 'broadcast', { event: `event ${i}.` }));
       measure('broadcast', receive(ws, `event ${i}.`));
-    }
-    privateWs?.send(phoenix('honest', 'broadcast', { event: `secret ${i}.`, payload: SECRET }));
-    privateWs?.send(phoenix('open', 'broadcast', { event: `open ${i}.` }));
-    for (const topic of privateWs === undefined ? [] : ['secret', 'open']) {
-      measure('private broadcast', receive(privateWs!, `${topic} ${i}.`));
+      measure('private broadcast', own.echo(i));
+      measure('private broadcast beside floods', shared.echo(i));
     }
     const update = isSupabase
       ? dataOf<unknown>(admin.updateUserById(users[i % 20].user, { app_metadata: { i } }))
@@ -194,7 +203,8 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
   const [counts] = await once(attackers, 'message');
   attackers.kill('SIGKILL');
   ws.terminate();
-  privateWs?.terminate();
+  own?.ws.terminate();
+  shared?.ws.terminate();
 
   t.diagnostic(`load average ${loadavg()[0].toFixed(1)}; attackers: ${JSON.stringify(counts)}`);
   const slow = Object.entries(latencies).filter(([name, ms]) => {
@@ -203,7 +213,7 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     return p99 >= P99_MS;
   });
   assert.deepEqual(failures.slice(0, 10), [], `${failures.length} failures: ${failures.slice(0, 10).join('\n')}`);
-  assert.deepEqual([counts.leaks, forgeries], [undefined, 0]);
+  assert.deepEqual([counts.leaks, own?.strangers ?? 0], [undefined, 0]);
 
   // The attacks must have reached the server's expensive paths, instead of being rejected as invalid.
   const success = isSupabase ? 201 : 200;
