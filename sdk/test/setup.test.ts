@@ -14,12 +14,16 @@ const list = (dir: string, pattern: RegExp) =>
 
 test('the SDK and the examples import no package that only the tests install', () => {
   const { dependencies } = JSON.parse(read('package.json')) as { dependencies: object };
+  // The build only transpiles the files that tsconfig.json excludes, so the application can supply their imports.
+  const { exclude } = JSON.parse(read('tsconfig.json')) as { exclude: string[] };
+  const isPeer = (file: string, name: string) =>
+    exclude.includes(file) && name in JSON.parse(read(file.replace(/src\/.*/, 'package.json'))).peerDependencies;
   for (const file of [
     ...list('examples', /^(?!(assistant-(python|typescript)|team-chat)\/).*\.tsx?$/),
     ...list('sdk', /^(?!test\/).*\.tsx?$/),
   ]) {
     for (const [, name] of read(file).matchAll(/ from '(?!@kalamdb)((?:@[\w-]+\/)?[\w-]+)['/]/g)) {
-      assert.ok(name in dependencies, `${file} imports ${name}`);
+      assert.ok(name in dependencies || (file.startsWith('sdk/') && isPeer(file, name)), `${file} imports ${name}`);
     }
   }
 });
