@@ -81,6 +81,7 @@ const fillers: Record<string, string[]> = {
   m: ["interval '1 day'"],
   c: ["time '12:00'"],
   A: ["'::1'::inet"],
+  u: ['gen_random_uuid()'],
   v: ["'[1]'"],
   V: ["'a:1'::tsvector"],
   Qq: ["'w:* <-> w:* | 1:* | a'::tsquery", "(repeat('1:* <-> ', 100) || '1')::tsquery"],

@@ -28,6 +28,7 @@ const LETTERS: Record<string, string> = {
   BYTES: 'y',
   TYPED_BYTES: 'B',
   INET: 'A',
+  UUID: 'u',
   TIME: 'c',
   TIMESTAMPTZ: 's',
   ANY_TIMESTAMP: 's',

@@ -172,6 +172,7 @@ const byLetter: Record<string, string[]> = {
   n: [...integers, ...decimals, ...doubles],
   b: ['TRUE', 'FALSE'],
   B: ["'\\x'::BYTEA", "'\\x00ff80'::BYTEA", "repeat('a', 3000)::BYTEA"],
+  u: ["repeat('0', 32)::UUID", "repeat('f', 32)::UUID"],
   j: ["'null'::JSON", "'{}'::JSON", `'{"a":{"b":[1,null,"x"]}}'::JSON`, `'[1e400]'::JSON`, `'"x"'::JSON`],
   s: [...days, ...timestamps],
   m: intervals,
