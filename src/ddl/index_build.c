@@ -17,6 +17,7 @@
 #include "catalog/index.h"
 #include "ddl/ddl_groups.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/index_repair.h"
 #include "ddl/index_run.h"
 #include "kv/ingest.h"
 #include "sql/lex/redact_error.h"
@@ -586,26 +587,43 @@ bool kl__index_build_committed(struct kl__run *r) {
     return b != NULL;
 }
 
+/* Starts a build that no request waits for. */
+static void restart_build(struct kl_engine *e, const struct kl_table *t, const struct kl_index *ix) {
+    struct build *b = build_new(e);
+    kl_log_info(TARGET, "restarting the build of index %s on table %s", ix->name, t->qualified.ptr);
+    if (!start_build(b, t->id, ix->id)) {
+        build_free(b);
+    }
+}
+
 void kl__index_resume(struct kl_engine *e) {
     if (!kl__owns_global_data(e)) {
         return;
     }
-    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        for (size_t k = 0; k < t->n_indexes; k++) {
-            const struct kl_index *ix = &t->indexes[k];
-            if (ix->state == KL_INDEX_READY) {
-                continue;
-            }
-            struct build *b = build_new(e);
-            kl_log_info(TARGET, "restarting the build of index %s on table %s", ix->name, t->qualified.ptr);
-            if (!start_build(b, t->id, ix->id)) {
-                build_free(b);
+        for (const struct kl_index *ix = t->indexes; ix < t->indexes + t->n_indexes; ix++) {
+            if (ix->state != KL_INDEX_READY) {
+                restart_build(e, t, ix);
             }
         }
     }
-    kl_cat_release(cat);
+}
+
+size_t kl__index_build_suspects(struct kl_engine *e, uint32_t table) {
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    size_t n = 0;
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        for (size_t k = 0; (table == 0 || t->id == table) && k < t->n_indexes; k++) {
+            if (t->indexes[k].state != KL_INDEX_READY && kl__index_is_suspect(&t->indexes[k])) {
+                restart_build(e, t, &t->indexes[k]);
+                n++;
+            }
+        }
+    }
+    return n;
 }
 
 void kl__index_retry_builds(struct kl_engine *e) {

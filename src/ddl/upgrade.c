@@ -5,6 +5,7 @@
  * problem. Other Raft groups receive the format record through the feed. */
 #include "ddl/upgrade.h"
 #include "ddl/ddl.h"
+#include "ddl/index_repair.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/replicate.h"
 
@@ -98,21 +99,40 @@ static enum kl_rc check_other_groups(struct kl_engine *e, struct kl_err *err) {
     return rc;
 }
 
-static enum kl_rc raise_format(struct kl_engine *e, struct kl_err *err) {
+/* Discards the suspect indexes in the commit that leaves format 26, so that no crash can skip their repair. */
+static enum kl_rc op_reset_indexes(struct kl__ddl_change *c, struct kl_err *err) {
+    KL_TRY(kl__index_reset_suspects(c->engine, 0, err));
+    kl_format_put(c->batch, kl_format_newest());
+    return KL_OK;
+}
+
+/* Commits the newest format, and sets *ret_rebuilt to the number of indexes whose rebuild it has started. */
+static enum kl_rc raise_format(struct kl_engine *e, size_t *ret_rebuilt, struct kl_err *err) {
     KL_TRY(kl__format_check_members(e, kl_format_newest(), err));
-    return kl_format() < kl_format_newest() ? commit_format(e, kl_format_newest(), err) : KL_OK;
+    if (kl_format() >= kl_format_newest()) {
+        return KL_OK;
+    }
+    struct kl__ddl_change c = {.engine = e, .op = op_reset_indexes, .pause = true};
+    KL_TRY(kl_format() < KL_FORMAT_0_2 ? kl__ddl_change(&c, err) : KL_OK);
+    if (!c.changed) {
+        return commit_format(e, kl_format_newest(), err);
+    }
+    kl__format_adopt(e, kl_format_newest());
+    *ret_rebuilt = kl__index_build_suspects(e, 0);
+    return KL_OK;
 }
 
 struct upgrade {
     struct kl_shard_call call;
     struct kl__wait wait;
+    size_t n_rebuilt;
     enum kl_rc rc;
     struct kl_err *err;
 };
 
 static void run_upgrade(struct kl_shard_call *call) {
     struct upgrade *u = KL_CONTAINER_OF(call, struct upgrade, call);
-    u->rc = raise_format(kl__writer_current()->engine, u->err);
+    u->rc = raise_format(kl__writer_current()->engine, &u->n_rebuilt, u->err);
     kl__wait_done(&u->wait);
 }
 
@@ -130,6 +150,9 @@ enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err) {
             before, kl_format());
     } else {
         kl__ddl_set_message(d, "The cluster already uses format %u, the newest that its nodes support", before);
+    }
+    if (u.n_rebuilt > 0) {
+        kl__ddl_add_notice(d, "partial and expression indexes are being rebuilt; see system.indexes");
     }
     return KL_OK;
 }

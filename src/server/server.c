@@ -19,6 +19,7 @@
 #include "auth/user_keys.h"
 #include "cluster/sharding/sharding.h"
 #include "commit/format_record.h"
+#include "ddl/index_repair.h"
 #include "engine/scheduler.h"
 #include "kv/log_loss.h"
 #include "oidc/oidc.h"
@@ -619,6 +620,8 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     KL_TRY(kl_server_check_peers(c, err));
     KL_TRY(open_data_dir(s, err));
     KL_TRY(kl_server_check_storage(s, err)); /* a new store records its group, so this check comes first */
+    unsigned found_format;
+    KL_TRY(read_format(c->storage_data_path, &found_format, err));
     KL_TRY(record_format(c, err));
     KL_TRY(open_store(s, kl_server_is_clustered(s->config), err));
     KL_TRY(kl_server_check_store(s, err));
@@ -634,6 +637,9 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
         KL_TRY(kl_databases_new(s, &s->databases, err));
     }
     KL_TRY(start_engine(s, err));
+    if (found_format == KL_FORMAT_BASELINE && !kl_server_is_clustered(c)) { /* a cluster waits for CLUSTER UPGRADE */
+        kl_index_repair_all(s->engine);
+    }
     KL_TRY(start_net(s, err));
     if (s->mode == KL_SERVER_PROGRAM) { /* the jobs of tests and of embedded databases never run */
         kl_engine_run_schedules(s->engine);

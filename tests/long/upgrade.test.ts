@@ -1,6 +1,6 @@
 // Upgrades from a real build of the previous release, with the team chat of that release. See README.md.
 import assert from 'node:assert/strict';
-import { cpSync } from 'node:fs';
+import { cpSync, readFileSync } from 'node:fs';
 import type { TestContext } from 'node:test';
 import { assertSameData, SECRET, startCluster } from '../it/lib/cluster.js';
 import { checkServer, verifyBackup } from '../it/lib/cold.js';
@@ -12,7 +12,7 @@ import { eventually } from '../it/lib/random.js';
 import { becomes } from '../it/lib/realtime.js';
 import { makeStorageDir, releaseBinary, Server } from '../it/lib/server.js';
 import { describe, test } from '../it/lib/test.js';
-import { NEEDS_UPGRADE, newStatements } from '../it/lib/upgrade.js';
+import { assertRepaired, createSuspectIndexes, NEEDS_UPGRADE, newStatements } from '../it/lib/upgrade.js';
 import { Chat, previousBinary } from './upgrade/chat.js';
 
 const old = { binary: previousBinary };
@@ -95,6 +95,44 @@ describe('a single server', { concurrency: false }, () => {
     await chat.send(5);
     await chat.archive(restored);
     await chat.assertData(restored);
+  });
+});
+
+describe('the incomplete indexes of the previous release', { concurrency: false }, () => {
+  test('are rebuilt by CLUSTER UPGRADE, and by a restore', async (t) => {
+    const [cluster, backup] = [await startGroups([1], {}, old), `${makeStorageDir()}/backup`];
+    t.after(() => stopGroups(cluster));
+    await addGroup(cluster, 1, old);
+    const [zero, one] = cluster.groups.flat();
+    await createSuspectIndexes(zero, 1);
+    const owner = await zero.login('owner');
+    assert.deepEqual(await owner.rows('SELECT id FROM public.tasks WHERE n = 1 AND NOT done'), []);
+    await assertCompletes(zero, `BACKUP DATABASE TO '${backup}'`);
+
+    await restartAs(one, releaseBinary);
+    await restartAs(zero, releaseBinary);
+    await soon(() => zero.root().ok('CLUSTER UPGRADE'));
+    await assertRepaired(zero);
+    await assertCompletes(zero, `RESTORE DATABASE FROM '${backup}'`);
+    await assertRepaired(zero);
+
+    const single = await Server.start({ binary: releaseBinary });
+    t.after(() => single.stop());
+    await assertCompletes(single, `RESTORE DATABASE FROM '${backup}'`);
+    await assertRepaired(single);
+    await single.stop();
+    checkServer(single);
+  });
+
+  test('are rebuilt once by a single server', async (t) => {
+    const server = await Server.start({ ...old, config: { 'logging.level': 'info' } });
+    t.after(() => server.stop());
+    await createSuspectIndexes(server, 0);
+    for (let i = 0; i < 2; i++) {
+      await restartAs(server, releaseBinary);
+      await assertRepaired(server);
+      assert.equal(readFileSync(server.logFile, 'utf8').match(/restarting the build of index tasks_/g)?.length, 2);
+    }
   });
 });
 

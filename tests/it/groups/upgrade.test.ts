@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
+import { hold, replaceableFaults } from '../lib/faults.js';
 import { runJob } from '../lib/group_recovery.js';
 import { addGroup, type Sharded, startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
@@ -10,7 +11,7 @@ import { preload } from '../lib/preload.js';
 import { eventually, sleep } from '../lib/random.js';
 import { baselineFormat, makeStorageDir, makeTempDir, Server, serverBinary } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
-import { NEEDS_UPGRADE, newStatements } from '../lib/upgrade.js';
+import { assertRepaired, createSuspectIndexes, indexStates, NEEDS_UPGRADE, newStatements } from '../lib/upgrade.js';
 
 const LOGOUTS = 10;
 
@@ -28,13 +29,16 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     [zero] = cluster.groups[0];
     zero.binary = serverBinary;
     await zero.restart();
-    [one] = await addGroup(cluster, 1, { env: { ...preload('slow_sync.c'), KL_BLOCK_SYNC: blocker } });
+    [one] = await addGroup(cluster, 1, {
+      env: { ...preload('slow_sync.c'), ...replaceableFaults, KL_BLOCK_SYNC: blocker },
+    });
     root = zero.root();
     await root.ok("CREATE SHARED TABLE news (id SERIAL PRIMARY KEY, n INT) WITH (ACCESS_LEVEL = 'PUBLIC')");
     await root.all(`CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$;
       CREATE TRIGGER keep BEFORE UPDATE ON news FOR EACH ROW EXECUTE FUNCTION keep();
       CREATE FUNCTION switch() RETURNS void LANGUAGE plpgsql AS $$ BEGIN SET LOCAL search_path = public; END $$`);
     await zero.createUser('ann');
+    await createSuspectIndexes(zero, 1);
     await assertCompletes(root, `BACKUP DATABASE TO '${backups}/old'`);
 
     const single = await Server.start();
@@ -78,8 +82,18 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     assert.ok(commits >= LOGOUTS, `${commits} commits`);
   });
 
+  test('rebuilds partial and expression indexes in every group at CLUSTER UPGRADE', async () => {
+    const build = await hold([one], 'index.fill');
+    assert.match(await root.message('CLUSTER UPGRADE'), /upgraded from format 26 to 27.*being rebuilt/);
+    await build.reached();
+    assert.deepEqual(await indexStates(zero), ['lower,building', 'open,building', 'plain,ready', 'sole,ready']);
+    const owner = await zero.login('owner');
+    assert.deepEqual(await owner.rows('SELECT id FROM public.tasks WHERE n = 1 AND NOT done'), [[1]]);
+    await build.release();
+    await assertRepaired(zero);
+  });
+
   test('has those features after CLUSTER UPGRADE', async () => {
-    assert.match(await root.message('CLUSTER UPGRADE'), /upgraded from format 26 to 27/);
     const commits = await commitsOfLogouts();
     assert.ok(commits <= LOGOUTS / 2, `${commits} commits`);
     await assertCompletes(root, restores[0]);
@@ -87,5 +101,16 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     for (const sql of statements.filter((text) => !/^(RESTORE|VERIFY)/.test(text))) {
       await root.ok(sql);
     }
+  });
+
+  test('rebuilds those indexes when it restores a backup of the previous format', async () => {
+    await root.ok('DROP TABLE tasks');
+    const build = await hold([one], 'index.fill');
+    const restore = assertCompletes(root, `RESTORE TABLE public.tasks FROM '${backups}/old'`);
+    await build.reached();
+    await build.release();
+    await restore;
+    assert.doesNotMatch(String(await indexStates(zero)), /building/);
+    await assertRepaired(zero);
   });
 });

@@ -8,7 +8,9 @@
 #include "admin/backup/restore/names.h"
 #include "admin/backup/restore/replay.h"
 #include "admin/backup/schedule.h"
+#include "base/format.h"
 #include "ddl/ddl.h"
+#include "ddl/index_repair.h"
 #include "modules/connectors/connector.h"
 #include "modules/cron/jobs.h"
 #include "modules/state.h"
@@ -25,6 +27,7 @@
 #include <time.h>
 
 #define RETRY_MS 500
+#define BUILD_POLL_MS 20
 #define LOAD_PART KL_S("/load") /* suffix of the marker which records that a run of the job has begun to load */
 #define HOLDER_NS (60 * INT64_C(1000000000))
 
@@ -338,14 +341,27 @@ enum kl_rc kl__restore_publish(struct kl__restore_run *run,
     return KL_OK;
 }
 
+/* Returns true if the loaded entries of an index may be incomplete. Position 0 is the table, and its indexes follow. */
+static bool is_rebuilt(const struct kl__restore_run *run, const struct kl_table *t, uint32_t position) {
+    return position > 0 && kl_backup_info(run->backup)->format < KL_FORMAT_0_2 &&
+           kl__index_is_suspect(&t->indexes[position - 1]);
+}
+
 enum kl_rc kl__restore_add_table(
     struct kl__ddl_change *c, const struct kl__restore_table *t, const struct kl_table_as *as, struct kl_err *err) {
+    const struct kl__restore_run *run = c->ctx;
     uint32_t id = t->table->id;
     KL_TRY(kl_cat_copy_table(c->engine->options.catalog, t->table, as, id, err));
     if (kl_table_is_stored(t->table)) {
+        bool has_suspects = false;
         for (uint32_t k = 0; k <= t->table->n_indexes; k++) {
-            kl__cleanup_unrecord(c->batch, id + k);
+            if (is_rebuilt(run, t->table, k)) {
+                has_suspects = true;
+            } else {
+                kl__cleanup_unrecord(c->batch, id + k);
+            }
         }
+        KL_TRY(has_suspects ? kl__index_reset_suspects(c->engine, id, err) : KL_OK);
         kl__history_restore_times(c->batch, id, t->history_start_us, t->rewritten_us);
         /* Raise the table's garbage-collection horizon above every _seq that subscribers have seen, so that they reload
          * the table. */
@@ -416,9 +432,11 @@ void kl__restore_deinit(struct kl__restore_run *run) {
     }
     for (size_t i = 0; i < run->n_tables; i++) {
         struct kl_table *t = run->tables[i].table;
-        bool left = cleans && (!run->published || run->tables[i].in_place);
-        for (uint32_t k = 0; left && kl_table_is_stored(t) && k <= t->n_indexes; k++) {
-            kl__cleanup_start(run->engine, t->id + k, NULL);
+        bool left = !run->published || run->tables[i].in_place;
+        for (uint32_t k = 0; cleans && kl_table_is_stored(t) && k <= t->n_indexes; k++) {
+            if (left || is_rebuilt(run, t, k)) {
+                kl__cleanup_start(run->engine, t->id + k, NULL);
+            }
         }
         kl_table_unref(t);
         kl_table_unref(run->tables[i].base);
@@ -554,6 +572,18 @@ static void scrub_after_failure(struct kl__restore_run *run) {
     }
 }
 
+/* Builds the indexes that kl__restore_add_table has reset. The job waits, since a backup would omit them meanwhile. */
+static void rebuild_indexes(const struct kl__restore_run *run) {
+    struct kl_engine *e = run->engine;
+    size_t n = 0;
+    for (size_t i = 0; i < run->n_tables; i++) {
+        n += kl__index_build_suspects(e, run->tables[i].table->id);
+    }
+    while (n > 0 && e->indexes.n_building > 0 && !*run->stop && !e->stopping) {
+        nanosleep(&(struct timespec){.tv_nsec = BUILD_POLL_MS * 1000000}, NULL);
+    }
+}
+
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
     enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
     bool is_latest = run->restore_time_us == KL_RESTORE_LATEST;
@@ -569,6 +599,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         if (rc == KL_OK) {
             rc = steps(run, err);
         }
+    }
+    if (run->published) {
+        rebuild_indexes(run);
     }
     if (run->shards.len == 0) { /* otherwise, kl__restore_in_place has done so */
         kl__restore_redact_error(rc, err);
