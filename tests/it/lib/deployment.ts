@@ -1,6 +1,8 @@
 // The servers on which a checker runs: one server, or with KL_IT_NODES=3 a cluster whose leader the checker can fail.
+import assert from 'node:assert/strict';
 import { assertSameData, findLeader, startCluster, untilHealthy } from './cluster.js';
 import { Links } from './links.js';
+import { eventually } from './random.js';
 import { Server, type StartOptions } from './server.js';
 
 export const isCluster = process.env.KL_IT_NODES === '3';
@@ -25,7 +27,17 @@ export class Deployment {
 
   /** Updates `leader`. On a busy machine, a cluster can elect another one without a fault. */
   async findLeader(): Promise<void> {
-    this.leader = isCluster ? await findLeader(this.nodes) : this.nodes[0];
+    if (!isCluster) {
+      this.leader = this.nodes[0];
+      return;
+    }
+    // A leader that was partitioned reports itself until it learns of its successor, so all nodes must agree.
+    await eventually(async () => {
+      const query = 'SELECT node_id FROM system.cluster WHERE is_leader';
+      const leaders = await Promise.all(this.nodes.map((node) => node.root().value(query)));
+      assert.equal(new Set(leaders).size, 1, `the nodes report the leaders ${leaders}`);
+    }, 30_000);
+    this.leader = await findLeader(this.nodes);
   }
 
   /** A follower, or the only server. */
