@@ -415,6 +415,7 @@ void *kl__directory_main(void *engine) {
             }
             break;
         }
+        int64_t began_ms = kl_clock_mono_ms();
         struct kl_buf response = {0};
         struct kl_err err = {0};
         err.rc = exchange(e, &response, &err);
@@ -431,8 +432,11 @@ void *kl__directory_main(void *engine) {
         struct kl_err recovery = {0};
         recovery.rc = kl__leads_rebuild(e) ? kl__rebuild_group0(e, &recovery) : kl__recovery_step(e, err.rc, &recovery);
         kl__sharding_log_failure(e, "complete the recovery", &recovery, &last_recovery);
+
+        /* The interval includes the round itself, so a report that has timed out at a former leader of group 0 is
+         * repeated at once. A further pause would end subscriptions (live/isolation.c). */
         kl__sharding_sleep(e, RETRY_MS);
-        for (int ms = RETRY_MS; ms < REPORT_MS && err.rc != KL_E_NOT_LEADER; ms += RETRY_MS) {
+        while (kl_clock_mono_ms() - began_ms < REPORT_MS && err.rc != KL_E_NOT_LEADER && !e->stopping) {
             if (err.rc == KL_OK && lacks_addresses(e)) {
                 break;
             }
