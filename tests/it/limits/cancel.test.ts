@@ -248,24 +248,20 @@ describe('cancellation', { concurrency: false }, () => {
   });
 
   test('CREATE INDEX is canceled by a disconnect or a timeout', { tier: 'long', timeout: 120_000 }, async () => {
+    // The predicate makes the build take many seconds, so that it cannot complete while the client is leaving.
+    const slowIndex = "INDEX of_big ON c.big (v, id, n) WHERE md5(repeat(v, 200)) <> ''";
     for (const unique of ['', 'UNIQUE ']) {
-      const bytes = await abandon(`CREATE ${unique}INDEX of_big ON c.big (v, id, n)`, 300);
+      assert.equal(await abandon(`CREATE ${unique}${slowIndex}`, 300), 0);
       await waitUntilIdle('CREATE INDEX');
-      if (bytes === 0) {
-        // no response arrived, so the index build was canceled and the index must be dropped
-        await eventually(async () =>
-          assert.deepEqual(await root.rows("SELECT state FROM system.indexes WHERE index_name = 'of_big'"), []),
-        );
-      } else {
-        console.log('the index was built before the client left');
-        await root.ok('DROP INDEX c.of_big');
-      }
+      await eventually(async () =>
+        assert.deepEqual(await root.rows("SELECT state FROM system.indexes WHERE index_name = 'of_big'"), []),
+      );
       await root.ok("INSERT INTO c.big VALUES (-1, 'x', 0)");
       await root.ok('DELETE FROM c.big WHERE id = -1');
     }
     const begin = Date.now();
     await root.fail(
-      'SET statement_timeout = 200; CREATE INDEX of_big ON c.big (v, id, n)',
+      `SET statement_timeout = 200; CREATE ${slowIndex}`,
       'SQL_EXECUTION_ERROR',
       /canceling statement due to statement timeout$/,
     );
