@@ -210,8 +210,9 @@ export class Checker {
       if (waiting?.user === user) {
         return ['promise never settles', `${waiting.label} in ${name}`];
       }
-      if (status !== 'live' || rows.some((row) => row.$pending) || String(page.labels()) !== String(labels)) {
-        return ['watch differs from its SELECT', `${name} is ${status} with ${page.labels()} instead of ${labels}`];
+      const shown = rows.map(({ label, $pending }) => ($pending ? `${label} (pending)` : label));
+      if (status !== 'live' || String(shown) !== String(labels)) {
+        return ['watch differs from its SELECT', `${name} is ${status} with ${shown} instead of ${labels}`];
       }
     }
     return undefined;
