@@ -13,7 +13,7 @@ import {
   LogLevel,
 } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
-import { eventually } from '../../tests/it/lib/random.js';
+import { eventually, sleep } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { createItems } from './lib/native.js';
 
@@ -66,6 +66,7 @@ async function open(
     disk: new Map(from?.disk),
     items: new Map(from?.items),
     fault: '' as '' | 'fail' | 'hang' | 'commit late',
+    delay: Promise.resolve(),
     areItemsFull: false,
   };
   const { openDatabase } = await openAsyncStorage(createItems(device.disk));
@@ -80,7 +81,7 @@ async function open(
       isShared: true,
       maxCachedChars: 1 << 20,
       async change(store, work) {
-        await null; // lets a test set a fault before the page loads
+        await device.delay; // also lets a test set a fault before the page loads
         const { fault } = device;
         assert.notEqual(fault, 'fail');
         await (fault === 'hang' && never());
@@ -499,6 +500,29 @@ test('a logout before the login with an email address deletes the data of earlie
   assert.equal(await second.client[core].device!.load('query'), undefined);
   await second.client.logout().catch(ignore);
   assert.doesNotMatch([...second.disk].join(), /refused|query|eli/);
+});
+
+test('a write that follows a slow logout is pending until it commits', async (t) => {
+  const net = await setUp(t, {});
+  const page = await open(t);
+  await page.write('before');
+  net.fault = 'offline';
+  let release!: () => void;
+  page.delay = new Promise((done) => (release = done));
+  const leaving = page.client.logout().catch(ignore);
+  await sleep(0); // lets the logout reach the storage
+
+  // The provider returns the same user again.
+  await page.client.accessToken();
+  const writing = page.write('after');
+  await sleep(0); // lets the write reach the storage
+  release();
+  await leaving;
+  assert.equal(page.queue.pending, 1);
+
+  net.fault = '';
+  await writing;
+  assert.deepEqual([page.queue.pending, await bodies()], [0, ['before', 'after']]);
 });
 
 test('an idempotency key that no header can hold is rejected at once, or refused if it is stored', async (t) => {

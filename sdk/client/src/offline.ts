@@ -448,6 +448,8 @@ function attachQueue(
       mine.filter((write) => !write.error).forEach((write) => notify(onConflict, write, error));
       if (outbox.lastUser === user) {
         outbox.user = outbox.lastUser = undefined;
+        // If the storage was slow, the user may have logged in and written again.
+        void added.then(outbox.onWork);
       }
       await erasing;
       await outbox.exclusively(reload);

@@ -68,6 +68,9 @@ const differ = (a?: number, b?: number) => a !== undefined && b !== undefined &&
 
 const isInDoubt = (error?: KalamError) => error?.code === 'OUTCOME_UNKNOWN';
 
+/** Returns true if a write of any user has been neither committed nor rejected. */
+const isPending = (write?: Stored) => write && !write.error;
+
 const versionOf = (write?: Stored) => String([write?.key, write?.error?.code]);
 
 /** A change to one write in the outbox. If `write` is absent, the write was removed. */
@@ -227,7 +230,7 @@ export function createOutbox(
   let lastAccount: Owner | undefined; // may differ from `lastUser`, because version 0.1.0 does not update it
   const channel = database.isShared && typeof BroadcastChannel === 'function' ? new BroadcastChannel(name) : undefined;
   unref(channel);
-  const isWaiting = (write?: Stored) => write && !write.error && isSameOwner(tokens, write, outbox);
+  const isWaiting = (write?: Stored) => isPending(write) && isSameOwner(tokens, write!, outbox);
 
   function apply({ key, digest, write, answer, error = write?.error }: Update, isLoaded?: boolean): void {
     const before = known.get(key);
@@ -239,8 +242,9 @@ export function createOutbox(
     const { row } = write ?? before ?? {};
     if (row && isWaiting(write) && !isWaiting(before)) {
       writes.began(row, isLoaded || !!write!.sentAt);
-    } else if (row && isWaiting(before) && !isWaiting(write)) {
-      writes.ended(row, answer ? writtenRow(answer) : null);
+    } else if (row && isPending(before) && !isPending(write)) {
+      // A watch may show the row even while the current user is unknown. Only its owner's watches get the response.
+      writes.ended(row, answer && isWaiting(before) ? writtenRow(answer) : null);
     }
     const caller = callers.get(key);
     if (caller && (answer || error)) {
