@@ -419,12 +419,12 @@ test('all tabs share one user, and logout removes the data of that user from the
   // When the server revokes the session, the user's rows are hidden, and queued writes wait for the next login.
   await eventually(async () => assert.match(await stored(), /of ben/));
   await two.close();
-  await one.route('**/v1/api/sql', (route) => route.abort());
+  await one.route('**/v1/api/sql*', (route) => route.abort());
   await one.evaluate(() => void notes.insert({ body: 'waited' }));
   await one.waitForFunction(() => queue.pending === 1);
   await server.root().all('DROP USER ben; RESTORE USER ben');
   await one.waitForFunction(() => client.currentUser() === null && queue.pending === 0);
-  await one.unroute('**/v1/api/sql');
+  await one.unroute('**/v1/api/sql*');
   const later = await one.context().newPage();
   await later.goto(site.url);
   await later.evaluate(() => client.insert('notes', { body: 'of no user' }).catch(() => undefined));

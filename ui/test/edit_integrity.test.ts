@@ -81,7 +81,7 @@ test('edits are applied once, even when responses are lost', async () => {
     INSERT INTO d.lost VALUES (1, 'old')`);
   const { page, check } = await logIn(server, 'data/d.lost', { expected: /ERR_FAILED/ });
   let lost = 0;
-  await page.route('**/v1/api/sql', async (route) => {
+  await page.route('**/v1/api/sql*', async (route) => {
     if (!/INSERT/.test(route.request().postData()!) || lost === 6) {
       return route.continue();
     }

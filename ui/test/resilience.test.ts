@@ -53,7 +53,7 @@ test('a clock that is days ahead does not cause a token refresh for every reques
   await page.reload();
   await page.getByText('server.port', { exact: true }).waitFor();
   for (let i = 0; i < 5; i++) {
-    const response = page.waitForResponse('**/v1/api/sql');
+    const response = page.waitForResponse('**/v1/api/sql*');
     await page.keyboard.press('r');
     await response;
   }
@@ -72,10 +72,10 @@ test('a bidirectional control character in a name is made visible in the stateme
 test('a malformed response shows an error on the page, and a retry recovers', { tier: 'long' }, async () => {
   const { page, check } = await logIn(server, 'sql');
   const response = { schema: [{ name: 'x', data_type: 'Later', index: 0 }], rows: [[{}]], row_count: 1 };
-  await page.route('**/v1/api/sql', (route) => route.fulfill({ json: { status: 'success', results: [response] } }));
+  await page.route('**/v1/api/sql*', (route) => route.fulfill({ json: { status: 'success', results: [response] } }));
   await page.getByRole('link', { name: 'Settings' }).click();
   await page.getByRole('alert').waitFor();
-  await page.unroute('**/v1/api/sql');
+  await page.unroute('**/v1/api/sql*');
   await page.getByRole('button', { name: 'Try again' }).click();
   await page.getByText('server.port', { exact: true }).waitFor();
   check();
@@ -84,7 +84,7 @@ test('a malformed response shows an error on the page, and a retry recovers', { 
 test('when the response to a write is lost, the error says that it may have been applied', async () => {
   await server.root().ok('CREATE TABLE e.unsure (id INT PRIMARY KEY)');
   const { page, check } = await logIn(server, 'sql', { expected: /ERR_FAILED/ });
-  await page.route('**/v1/api/sql', async (route) => {
+  await page.route('**/v1/api/sql*', async (route) => {
     if (!/INSERT/.test(route.request().postData()!)) {
       return route.continue();
     }
