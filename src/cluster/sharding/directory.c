@@ -401,6 +401,17 @@ static bool lacks_addresses(struct kl_engine *e) {
     return false;
 }
 
+/* Returns true if the next report must be sent. The previous one began at `began_ms`, and its result was `rc`.
+ *
+ * The interval includes that report, so one that has timed out at a former leader of group 0 is repeated at once. A
+ * further pause would end subscriptions (live/isolation.c). */
+static bool is_report_due(struct kl_engine *e, int64_t began_ms, enum kl_rc rc) {
+    if (kl_clock_mono_ms() - began_ms >= REPORT_MS) {
+        return true;
+    }
+    return rc == KL_E_NOT_LEADER || (rc == KL_OK && lacks_addresses(e));
+}
+
 void *kl__directory_main(void *engine) {
     struct kl_engine *e = engine;
     struct kl_err last = {0}, last_recovery = {0};
@@ -433,15 +444,9 @@ void *kl__directory_main(void *engine) {
         recovery.rc = kl__leads_rebuild(e) ? kl__rebuild_group0(e, &recovery) : kl__recovery_step(e, err.rc, &recovery);
         kl__sharding_log_failure(e, "complete the recovery", &recovery, &last_recovery);
 
-        /* The interval includes the round itself, so a report that has timed out at a former leader of group 0 is
-         * repeated at once. A further pause would end subscriptions (live/isolation.c). */
-        kl__sharding_sleep(e, RETRY_MS);
-        while (kl_clock_mono_ms() - began_ms < REPORT_MS && err.rc != KL_E_NOT_LEADER && !e->stopping) {
-            if (err.rc == KL_OK && lacks_addresses(e)) {
-                break;
-            }
+        do {
             kl__sharding_sleep(e, RETRY_MS);
-        }
+        } while (!e->stopping && !is_report_due(e, began_ms, err.rc));
     }
     return NULL;
 }
