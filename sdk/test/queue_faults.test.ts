@@ -67,6 +67,7 @@ async function open(
     items: new Map(from?.items),
     fault: '' as '' | 'fail' | 'hang' | 'commit late',
     delay: Promise.resolve(),
+    nTransactions: 0,
     areItemsFull: false,
   };
   const { openDatabase } = await openAsyncStorage(createItems(device.disk));
@@ -81,6 +82,7 @@ async function open(
       isShared: true,
       maxCachedChars: 1 << 20,
       async change(store, work) {
+        device.nTransactions++;
         await device.delay; // also lets a test set a fault before the page loads
         const { fault } = device;
         assert.notEqual(fault, 'fail');
@@ -507,15 +509,16 @@ test('a write that follows a slow logout is pending until it commits', async (t)
   const page = await open(t);
   await page.write('before');
   net.fault = 'offline';
+  const { nTransactions } = page;
   let release!: () => void;
   page.delay = new Promise((done) => (release = done));
   const leaving = page.client.logout().catch(ignore);
-  await sleep(0); // lets the logout reach the storage
+  await eventually(() => assert.ok(page.nTransactions > nTransactions));
 
   // The provider returns the same user again.
   await page.client.accessToken();
   const writing = page.write('after');
-  await sleep(0); // lets the write reach the storage
+  await sleep(0); // runs the microtasks that queue the write behind the logout, which nothing else reveals
   release();
   await leaving;
   assert.equal(page.queue.pending, 1);
