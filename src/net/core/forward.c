@@ -218,8 +218,10 @@ static bool is_for_other_group(const struct kl_net__forward *f) {
     return f->group != kl__own_group(kl_net__engine(f->request));
 }
 
+/* A multiplexed connection may have been silent since before the request. That time counts as the request's trial. */
 static bool has_lost_group0(const struct kl_net__forward *f) {
-    int64_t since_ms = f->until_ms - f->request->loop->net->options.leader_timeout_ms;
+    int64_t began_ms = f->until_ms - f->request->loop->net->options.leader_timeout_ms;
+    int64_t since_ms = KL_MIN(began_ms, kl_clock_mono_ms() - f->multiplexed.stream.silent_ms);
     return kl_net__has_lost_group0(kl_net__engine(f->request), f->group, since_ms);
 }
 

@@ -109,7 +109,9 @@ static void fail_mux(struct kl_net__mux *m, enum kl_rc rc, const struct kl_err *
     kl_net__list_del(&m->link);
     size_t position = 0;
     for (const struct kl_map_entry *e; (e = kl_map_next(&m->streams, &position)) != NULL;) {
-        lose_stream(e->value, rc, err);
+        struct kl_net__mux_stream *s = e->value;
+        s->silent_ms = m->silent_ms;
+        lose_stream(s, rc, err);
     }
     mux_free(m);
 }

@@ -32,6 +32,7 @@ struct kl_net__mux_stream {
     struct kl_net__link blocked;     /* entry in the connection's queue of streams that wait for `writable` */
     enum kl_net__mux_protocol opens; /* the protocol that the next frame announces, or 0 after the first frame */
     bool is_sent;                    /* the other node may have received and accepted a complete message */
+    int64_t silent_ms;               /* if the connection has failed, the time for which it had been silent */
 };
 /* Opens a stream to `node`, which may be in any Raft group, and connects to that node if necessary. */
 void kl_net__mux_open(
