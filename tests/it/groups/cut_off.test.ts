@@ -26,7 +26,8 @@ async function subscribe(node: Server, queries: Record<string, string>): Promise
   const socket = await Socket.open(through(node, ann));
   for (const [id, sql] of Object.entries(queries)) {
     socket.subscribe(id, sql);
-    await socket.find((m) => m.type === 'subscription_ack' && m.subscription_id === id);
+    const reply = await socket.find((m) => m.subscription_id === id);
+    assert.equal(reply.type, 'subscription_ack', JSON.stringify(reply));
   }
   return socket;
 }
@@ -109,7 +110,9 @@ for (const group of [0, 1]) {
   test(`an election in group ${group} ends no subscription`, { tier: 'long' }, async (t) => {
     const leader = await findLeader(cluster.groups[group]);
     const others = cluster.groups[1].filter((node) => node !== leader);
-    const sockets = await Promise.all(others.map((node) => subscribe(node, { s: 'SELECT * FROM rooms' })));
+    // After the previous test, a node refuses the subscription until it has heard from group 0 again.
+    const subscribeToRooms = (node: Server) => eventually(() => subscribe(node, { s: 'SELECT * FROM rooms' }));
+    const sockets = await Promise.all(others.map(subscribeToRooms));
     process.kill(leader.pid, 'SIGSTOP'); // requests to a silent leader must time out, which is the slowest case
     t.after(() => process.kill(leader.pid, 'SIGCONT'));
     await sleep(10_000); // longer than a group without contact keeps its subscriptions
