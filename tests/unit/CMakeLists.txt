@@ -1,5 +1,6 @@
 file(MAKE_DIRECTORY ${CMAKE_BINARY_DIR}/tmp)
-add_compile_definitions(KL_SOURCE_DIR="${CMAKE_SOURCE_DIR}" KL_TEST_TMP="${CMAKE_BINARY_DIR}/tmp")
+get_filename_component(test_tmp ${CMAKE_BINARY_DIR}/tmp REALPATH) # the path of a backup cannot have a symbolic link
+add_compile_definitions(KL_SOURCE_DIR="${CMAKE_SOURCE_DIR}" KL_TEST_TMP="${test_tmp}")
 
 # kl_unit_program(NAME DIRECTORY...): links every DIRECTORY/test_*.c into one program; main.c selects a file to run.
 function(kl_unit_program program)

@@ -69,6 +69,7 @@ static void memory_limit(void **state) {
     set_data_limit(all / 2);
     assert_int_equal(kl_process_memory_limit(), all / 2);
     assert_false(kl_process_may_grow(all / 2));
+    assert_int_equal(setrlimit(RLIMIT_DATA, &was), 0); /* AddressSanitizer cannot start a process under the limit */
     set_data_limit(was.rlim_cur);
 }
 
