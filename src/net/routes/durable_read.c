@@ -390,7 +390,12 @@ static void on_page(struct kl_net__request *r) {
     bool is_missing =
         d->awaits_creation && x->id == 0 && d->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_MISSING;
     const char *claims = r->session.claims.ptr;
-    enum kl_rc rc = kl_net__renew_login(r, &r->exec.err);
+    struct kl_err login_err; /* the request's own error belongs to the page, and may name another Raft group */
+    kl_err_clear(&login_err);
+    enum kl_rc rc = kl_net__renew_login(r, &login_err);
+    if (rc != KL_OK) {
+        r->exec.err = login_err;
+    }
     if (has_row(d) && r->session.claims.ptr != claims) {
         d->is_page_authorized = false;
         on_page(r);

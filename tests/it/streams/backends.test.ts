@@ -39,6 +39,7 @@ test("a service account writes a user's stream, and other users and agents canno
   assert.equal(await ann.read('draft'), 'one two');
   await backend.expect(404, 'GET', 'draft');
   await backend.expect(400, 'PUT', 'draft?user_id=');
+  assert.match((await backend.expect(404, 'GET', 'missing?user_id=ann')).text, /missing.* does not exist/);
   const [{ secret }] = await annSql.objects("CREATE TOKEN 'helper' WITH (SCOPE = 'read, write')");
   const agent = new Streams(server, secret as string);
   for (const method of ['PUT', 'GET', 'DELETE']) {
