@@ -637,6 +637,7 @@ static void end_and_continue(struct kl__run *r) {
  * the commit of all parts has started, or its withheld result is being sent. */
 static bool end_statement(struct kl__run *r) {
     kl__settings_end_statement(r);
+    r->commits_accounts = false;
     /* These are only the locks of a statement outside an open transaction, which has a locker of its own. */
     kl__locks_release(&r->locker);
     if (r->rc == KL_OK && r->compound_results != NULL && !kl__compound_must_commit(r) && kl__compound_send_row(r)) {

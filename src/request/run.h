@@ -84,6 +84,7 @@ struct kl__run {
     struct kl__open_txn *open; /* the open transaction (txn/open.h) in which the statements run, or NULL */
     /* The catalog state of a committing transaction that contains DDL; otherwise zeroed. */
     struct kl_catalog_state defined;
+    bool commits_accounts; /* the current statement commits a write to auth.users, which other Raft groups must apply */
     struct kl__idempotency *idempotency; /* idempotency state (idempotency.h), or NULL if no Idempotency-Key applies */
     struct kl_type *inferred;            /* receives inferred parameter types; see struct kl_sql_ctx */
     uint64_t access_generation;          /* kl_tokens_generation when the request began (access.h) */

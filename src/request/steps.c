@@ -92,7 +92,10 @@ enum kl_rc kl__run_post_write(struct kl__run *r) {
     return kl__cmd_post_in_turn(&r->write.cmd, turn_of(r));
 }
 
-enum kl_rc kl__run_post_commit(struct kl__run *r, struct kl__txn_command *c) {
+enum kl_rc kl__run_post_commit(struct kl__run *r, struct kl__txn_command *c, const struct kl__workspace *ws) {
+    /* The server's own account requests have a hook, and their callers decide whether to wait for other groups. */
+    r->commits_accounts |= ws != NULL && r->request->commit_hook == NULL && kl__workspace_writes_accounts(ws);
+
     if (is_barrier(r)) {
         return kl__txn_command_post(c);
     }

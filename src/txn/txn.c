@@ -390,6 +390,15 @@ bool kl__workspace_writes(const struct kl__workspace *ws) {
            ws->writer.notifications.len > 0 || kl__workspace_has_ddl(ws);
 }
 
+bool kl__workspace_writes_accounts(const struct kl__workspace *ws) {
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (p->written && kl_table_has_accounts(p->table)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret) {
     if (i < ws->writer.n_own) {
         *ret = ws->shards[i].id;
@@ -397,10 +406,7 @@ bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret
     }
 
     /* A commit of auth.users also writes the accounts' records (writer/account_metadata.h). */
-    bool needs_meta = false;
-    for (const struct kl__txn_partition *p = ws->partitions; i == ws->writer.n_own && p != NULL; p = p->next) {
-        needs_meta |= p->written && kl_table_has_accounts(p->table);
-    }
+    bool needs_meta = i == ws->writer.n_own && kl__workspace_writes_accounts(ws);
     for (size_t k = 0; needs_meta && k < ws->writer.n_own; k++) {
         needs_meta = ws->shards[k].id != KL_SHARD_META;
     }

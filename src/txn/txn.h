@@ -176,6 +176,8 @@ bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws);
 /* Returns true if the transaction has changed any rows, sequence counters, topics or definitions, or has
  * notifications to deliver. */
 bool kl__workspace_writes(const struct kl__workspace *ws);
+/* Returns true if the transaction has written to auth.users, and so may change the claims of accounts. */
+bool kl__workspace_writes_accounts(const struct kl__workspace *ws);
 /* Stores in *ret the ID of the i-th shard, counting from 0, that the transaction has read or written. Returns false if
  * there is no such shard. */
 bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret);

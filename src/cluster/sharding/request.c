@@ -197,8 +197,9 @@ bool kl__run_await_groups(struct kl__run *r, bool has_committed_ddl, void (*then
     if (r->rc != KL_OK || !kl__owns_global_data(r->engine)) {
         return false;
     }
-    if (!has_committed_ddl &&
-        (r->open != NULL || !s->is_bound || kl__is_function_call(s) || !changes_definitions(s->bound.plan))) {
+    bool is_definition =
+        r->open == NULL && s->is_bound && !kl__is_function_call(s) && changes_definitions(s->bound.plan);
+    if (!is_definition && !has_committed_ddl && !r->commits_accounts) {
         return false;
     }
     await(r, KL_FEED_CONFIRMED, false, after_confirmation, then);

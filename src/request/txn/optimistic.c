@@ -184,7 +184,7 @@ static enum kl_rc post_commit(struct kl__run *r) {
             .alone = kl__workspace_is_large(b->ws),
             .run = run_commit,
             .closed = is_closed};
-    return kl__run_post_commit(r, &b->command);
+    return kl__run_post_commit(r, &b->command, b->ws);
 }
 
 static void commit_after_counters(struct kl__run *r) {

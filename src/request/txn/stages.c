@@ -66,7 +66,8 @@ static void send_end_message(const struct kl__txn *x, bool rolled_back) {
         return;
     }
     kl__run_begin_statement(r, x->to);
-    bool awaits_groups = r->defined.own != NULL && r->idempotency == NULL && kl__has_other_groups(r->engine);
+    bool concerns_groups = r->defined.own != NULL || r->commits_accounts;
+    bool awaits_groups = concerns_groups && r->idempotency == NULL && kl__has_other_groups(r->engine);
     const char *text = awaits_groups ? kl_arena_printf(r->request->arena, "Transaction committed (%s)", x->id) : NULL;
     if (text != NULL) {
         r->message = kl_slice_str(text); /* sent after that wait, which may add a warning */
@@ -306,7 +307,7 @@ static void repost_after_wait(struct kl__run *r) {
     kl_err_clear(&r->txn->command.cmd.err);
     enum kl_rc rc = r->rc;
     if (rc == KL_OK) {
-        rc = kl__run_post_commit(r, &r->txn->command);
+        rc = kl__run_post_commit(r, &r->txn->command, r->txn->ws);
     }
     if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         r->rc = rc;
@@ -366,7 +367,7 @@ static enum kl_rc post_short(struct kl__txn *x) {
         .n_shards = x->n_shards,
         .run = run_short,
         .closed = is_closed};
-    return kl__run_post_commit(x->run, &x->command);
+    return kl__run_post_commit(x->run, &x->command, NULL);
 }
 
 /* Sends the buffered results. The transaction has already ended, so the memory limit is lifted, and if sending still
@@ -595,7 +596,7 @@ static void post_open(struct kl__run *r, enum kl_rc rc) {
             .run = run_short,
             .closed = open_is_closed};
     if (rc == KL_OK) {
-        rc = kl__run_post_commit(r, &x->command);
+        rc = kl__run_post_commit(r, &x->command, x->ws);
     }
     if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         r->rc = rc;

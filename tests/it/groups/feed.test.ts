@@ -1,6 +1,6 @@
 // Tests how groups join a sharded cluster, receive its global data, and reject the data of other groups.
 import assert from 'node:assert/strict';
-import { createHmac } from 'node:crypto';
+import { createHmac, randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
 import { assertSameData, findLeader, SECRET } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
@@ -9,6 +9,7 @@ import { Client } from '../lib/http.js';
 import { eventually, sleep } from '../lib/random.js';
 import { makeStorageDir, type Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
+import { Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
 const SCHEMA = `CREATE NAMESPACE a; CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT);
@@ -117,6 +118,37 @@ describe('groups of one node', { concurrency: false }, () => {
     await remote.ok('SELECT 1');
     assert.equal((await ann.post('/v1/api/auth/logout', {})).status, 200);
     assert.equal((await remote.post('/v1/api/sql', { sql: 'SELECT 1' })).status, 401);
+  });
+
+  test('a change of auth.users has reached all groups when it returns', async () => {
+    const root = first.root();
+    const set = (level: unknown) =>
+      `UPDATE auth.users SET raw_app_meta_data = jsonb_build_object('level', ${level}) WHERE true`;
+    await root.all(`CREATE SHARED TABLE c.levels (n INT);
+      CREATE FUNCTION c.promote() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${set('NEW.n')}; RETURN NEW; END $$;
+      CREATE TRIGGER promote AFTER INSERT ON c.levels FOR EACH ROW EXECUTE FUNCTION c.promote();
+      CREATE SHARED TABLE c.profiles (id UUID REFERENCES auth.users)`);
+    await eventually(() => root.ok('SELECT * FROM auth.users'));
+    await first.createUser(randomUUID());
+
+    const wire = await Wire.connect(first, { user: 'root', password: first.rootToken() });
+    const changes = [
+      () => root.ok(set(0)),
+      () => root.all(`BEGIN; ${set(1)}; COMMIT`),
+      () => root.ok(`DO $$ BEGIN ${set(2)}; END $$`),
+      () => root.ok('INSERT INTO c.levels VALUES (3)'),
+      () => root.post('/v1/api/copy?sql=COPY c.levels FROM STDIN', '4\n').then((response) => response.text()),
+      () => wire.rows(`BEGIN; ${set(5)}`).then(() => wire.rows('COMMIT')),
+    ];
+    for (const change of changes) {
+      process.kill(second.pid, 'SIGSTOP');
+      const changing = change();
+      const hasReturned = await Promise.race([changing.then(() => true), sleep(200).then(() => false)]);
+      process.kill(second.pid, 'SIGCONT');
+      await changing;
+      assert.ok(!hasReturned, String(change));
+    }
+    wire.close();
   });
 
   test('an offline group is reported, cannot be replaced by an empty one, and catches up', {
