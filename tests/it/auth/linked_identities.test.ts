@@ -204,7 +204,7 @@ test('a restore reports a linked subject that has since got its own account', as
   assert.equal(await idOf('moved', node), own);
 });
 
-test("a tenant's restore fails if another account has one of its links", async (t) => {
+test("a tenant's restore fails if another account has one of its links", { singleGroup: 'exact output' }, async (t) => {
   const copy = await Server.start({ config });
   t.after(() => copy.stop());
   const [root, link] = [copy.root(), identity('hal', other)];

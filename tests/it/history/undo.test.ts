@@ -309,7 +309,9 @@ describe('constraints', () => {
     });
   }
 
-  test('a change in the format of version 0.1.0 is undone only if its child tables had history', async (t) => {
+  test('a change in the format of version 0.1.0 is undone only if its child tables had history', {
+    singleGroup: 'server internals',
+  }, async (t) => {
     const old = await Server.start(baselineFormat);
     t.after(() => old.stop());
     const db = old.root();

@@ -182,7 +182,7 @@ test('no acknowledged update is lost to a concurrent snapshot or a schema change
   assert.deepEqual(((await open(ben, 'd.renamed').read()) as string[]).sort(), ['A', ...updates]);
 });
 
-test('a client cannot choose an id, even with UNDO or an upload', async () => {
+test('a client cannot choose an id, even with UNDO or an upload', { singleGroup: 'rejected statement' }, async () => {
   await root(
     "CREATE TABLE d.ids (id INT PRIMARY KEY, content DOCUMENT, f FILE) WITH (TYPE = 'USER', HISTORY = '1 day')",
   );

@@ -10,7 +10,7 @@ import { hold, replaceableFaults } from '../lib/faults.js';
 import type { Client, Reply } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { describe, test } from '../lib/test.js';
+import { describe, hasMovingShards, test } from '../lib/test.js';
 import { query, Wire } from '../lib/wire.js';
 
 const config = { 'execution.query_threads': 4, 'rate_limit.max_auth_requests_per_ip_per_sec': 0 };
@@ -107,6 +107,9 @@ async function receivedAfter(change: Change, send: Send, [, point, sql]: Stateme
     await held.reached();
     await change(user);
     await root.ok(`UPDATE notes SET body = 'SECRET' WHERE id = '${user.user}'`);
+    for (const node of hasMovingShards ? server.nodes : []) {
+      await node.root().ok('SELECT FROM notes LIMIT 1'); // returns when the node's group has the secret
+    }
   } finally {
     await held.release();
   }

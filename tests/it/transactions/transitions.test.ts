@@ -13,7 +13,7 @@ import type { Client, Reply } from '../lib/http.js';
 import { shardOf, startEightShards } from '../lib/moves.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { describe, test } from '../lib/test.js';
+import { describe, hasMovingShards, test } from '../lib/test.js';
 import { Wire, WireError } from '../lib/wire.js';
 
 const PATIENCE_MS = 60_000;
@@ -120,7 +120,10 @@ class Cell {
       UNION ALL SELECT state FROM system.transactions WHERE state <> 'failed'
       UNION ALL SELECT sql FROM system.queries WHERE user_id IN ${users}`;
     await eventually(async () => assert.deepEqual(await rowsOfAllNodes(remains), []));
-    await root.all(`BEGIN; LOCK ${this.table} NOWAIT; COMMIT`);
+
+    // Another group releases the lock of a statement just after that has returned, and long before a lease expires.
+    const lock = () => root.all(`BEGIN; LOCK ${this.table} NOWAIT; COMMIT`);
+    await (hasMovingShards ? eventually(lock, 2000) : lock());
   }
 
   close(): void {
@@ -446,7 +449,7 @@ function testTransactions(): void {
     await cell.holding.rows('BEGIN');
     await cell.holding.rows(cell.asWaiter(`UPDATE ${cell.table} SET n = n + 10`));
     const reply = root.sql(`BEGIN; ${cell.asWaiter(cell.upsert(QUERY))}; COMMIT`);
-    await eventually(async () => assert.equal((await rowsOfAllNodes('SELECT 1 FROM system.lock_waits')).length, 1));
+    await eventually(async () => assert.equal((await root.rows('SELECT 1 FROM system.lock_waits')).length, 1));
     await setClaims(cell, '{"banned": true}');
     assert.equal((await reply).error?.sqlstate, '40001');
     await cell.holding.rows('ROLLBACK');
