@@ -323,7 +323,7 @@ describe('history', { concurrency: false }, () => {
   });
 });
 
-test('history expires over time and stays correct when the clock jumps back', async () => {
+test('history expires over time and stays correct when the clock jumps back', { singleGroup: 'timing' }, async () => {
   const clock = adjustableClock();
   const server = await Server.start({ env: clock.env });
   const root = server.root();
