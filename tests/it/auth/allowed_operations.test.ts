@@ -240,7 +240,9 @@ test('the error of a constraint has no stored value', async () => {
   }
 });
 
-test('an expression of a table that fails does not print a stored value', { singleGroup: 'rejected statement' }, async () => {
+test('an expression of a table that fails does not print a stored value', {
+  singleGroup: 'rejected statement',
+}, async () => {
   const definitions = [
     'ALTER TABLE % ADD CHECK ((answer || choice)::INT > 0)',
     'ALTER TABLE % ADD COLUMN n INT GENERATED ALWAYS AS ((answer || choice)::INT) STORED',

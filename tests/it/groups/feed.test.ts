@@ -143,7 +143,8 @@ describe('groups of one node', { concurrency: false }, () => {
     for (const change of changes) {
       process.kill(second.pid, 'SIGSTOP');
       const changing = change();
-      const hasReturned = await Promise.race([changing.then(() => true), sleep(200).then(() => false)]);
+      const waiting = sleep(200); // a change that does not wait has usually returned by then
+      const hasReturned = await Promise.race([changing.then(() => true), waiting.then(() => false)]);
       process.kill(second.pid, 'SIGCONT');
       await changing;
       assert.ok(!hasReturned, String(change));
