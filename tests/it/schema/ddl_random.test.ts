@@ -14,6 +14,8 @@ test('random concurrent transactions with DDL and DML leave the database consist
   const server = await Server.start({ config: { 'execution.writers': 3 } });
   const root = server.root();
   await root.all('CREATE NAMESPACE r; CREATE TABLE r.log (n INT PRIMARY KEY, sql TEXT)');
+  // Most transactions fail while a table is missing, so random ones might never create the first.
+  await root.all(tables.map((t) => `CREATE TABLE r.${t} (id INT PRIMARY KEY, v INT, w TEXT)`).join('; '));
   let next = 1;
   const outcomes = new Map<string, number>();
 
