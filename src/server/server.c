@@ -6,10 +6,7 @@
  *     run      the main thread waits for the event loops
  *     stop     on the signal thread: the network stops accepting requests, the engine finishes
  *              the accepted ones, and the event loops send the responses and exit
- *     free     on the main thread
- *
- * Only one process can use a data directory. An advisory lock, which is released when the process exits, enforces
- * this. */
+ *     free     on the main thread */
 #include "server/server.h"
 #include "admin/check_files.h"
 #include "auth/expiry.h"
@@ -27,6 +24,7 @@
 #include "os/memory_pressure.h"
 #include "request/read/temp_file.h"
 #include "server/child.h"
+#include "server/data_dir.h"
 #include "server/databases.h"
 #include "server/local_storage.h"
 #include "sql/settings/database.h"
@@ -41,170 +39,7 @@
 #define FINISH_MS 5000
 /* Storage quota of accounts created by sign-up, unless limits.user_storage_bytes is set. */
 #define SIGNUP_STORAGE_BYTES ((uint64_t)1 << 30)
-#define KMS_RETRY_MS 60000
 #define MIN_PASSWORD 8
-#define CLUSTER_USER_SHARDS 256
-#define LAST_FORMAT_WITHOUT_FILE 11
-#define STORE_MARKER "store-created" /* an empty file in a data directory that has had a store */
-
-/* ---- data directory ---- */
-
-/* Reads the file `format`, which holds a decimal format version that a server must support to open the data directory.
- * Sets *ret to 0 for a new directory, and fails if the format is not supported. The version is kept outside the store,
- * because opening the store already changes its files. */
-static enum kl_rc read_format(const char *dir, unsigned *ret, struct kl_err *err) {
-    kl_autofree char *path = kl_xprintf("%s/format", dir);
-    kl_autofree char *subject = kl_xprintf("the data directory %s", dir);
-    if (!kl_path_exists(path)) {
-        /* The file is written before any data, so data without it is older than the file's introduction. */
-        kl_autofree char *store = kl_xprintf("%s/rocksdb/CURRENT", dir);
-        if (kl_path_exists(store)) {
-            kl_fail(err, KL_E_UNSUPPORTED,
-                "%s has format %u or older, but the oldest format that this server supports is %u", subject,
-                LAST_FORMAT_WITHOUT_FILE, KL_FORMAT_BASELINE);
-            kl_err_hint(err, "Run kalam dump with the version that wrote the data, and load the dump into a new "
-                             "database. If the directory is a copy, check that it includes the file \"format\".");
-            return KL_E_UNSUPPORTED;
-        }
-        *ret = 0;
-        return KL_OK;
-    }
-
-    struct kl_buf text = {0};
-    uint64_t format = 0;
-    enum kl_rc rc = kl_file_read(path, 16, &text, err);
-    bool is_valid = rc == KL_OK && kl_parse_u64(kl_slice_trim(kl_buf_view(&text)), &format) && format <= UINT16_MAX;
-    kl_buf_deinit(&text);
-    KL_TRY(rc);
-    if (!is_valid) {
-        return kl_fail(err, KL_E_CORRUPT, "%s is corrupt: it must contain the number of a data format", path);
-    }
-    KL_TRY(kl_format_check((unsigned)format, subject, err));
-    *ret = (unsigned)format;
-    return KL_OK;
-}
-
-/* Raises the version in the file `format` before the server writes data. A cluster node records the baseline, because
- * its store has the cluster's version (commit/format_record.h). The caller holds the directory's lock. */
-static enum kl_rc record_format(const struct kl_config *c, struct kl_err *err) {
-    unsigned stored = 0, format = kl_server_is_clustered(c) ? KL_FORMAT_BASELINE : kl_format_newest();
-    KL_TRY(read_format(c->storage_data_path, &stored, err));
-    if (stored >= format) {
-        return KL_OK;
-    }
-    kl_autofree char *path = kl_xprintf("%s/format", c->storage_data_path);
-    kl_autofree char *text = kl_xprintf("%u\n", format);
-    return kl_file_write_atomic(path, kl_slice_str(text), 0600, err);
-}
-
-/* Creates the data directory if necessary and locks it. Then sets the paths of its subdirectories, and empties the
- * directories for temporary files and uploads. Changes nothing if the directory has an unsupported format. */
-static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
-    const char *dir = s->config->storage_data_path;
-    unsigned format;
-    KL_TRY(read_format(dir, &format, err));
-
-    KL_TRY(kl_dir_create(dir, 0700, err));
-    char *lock = kl_xprintf("%s/kalamdb.lock", dir);
-    enum kl_rc rc = kl_file_lock(lock, &s->lock_fd, err);
-    free(lock);
-    if (rc == KL_E_EXISTS) {
-        return kl_fail(err, rc, "the data directory %s is in use by another server", dir);
-    }
-    KL_TRY(rc);
-    char *absolute = realpath(dir, NULL); /* DuckDB accepts only absolute paths */
-    if (!absolute) {
-        return kl_fail(err, KL_E_IO, "the data directory %s cannot be found", dir);
-    }
-    s->temp_dir = kl_xprintf("%s/tmp", absolute);
-    s->storage_dir = kl_xprintf("%s/storage", absolute);
-    s->cache_dir = kl_xprintf("%s/cache", absolute);
-    s->exports_dir = kl_xprintf("%s/exports", absolute);
-    free(absolute);
-    if (kl_path_exists(s->temp_dir)) {
-        KL_TRY(kl_dir_remove(s->temp_dir));
-    }
-    KL_TRY(kl_dir_create(s->temp_dir, 0700, err));
-    if (s->config->encryption_spill_path[0] != '\0') {
-        s->spill_dir = kl_xprintf("%s/kalamdb-spill", s->config->encryption_spill_path);
-        kl_dir_remove(s->spill_dir); /* a crash may have left files */
-        KL_TRY(kl_dir_create(s->spill_dir, 0700, err));
-    }
-    const char *staging = s->config->files_staging_path;
-    if (!staging[0]) {
-        s->staging_dir = kl_xstrdup(s->temp_dir);
-        return KL_OK;
-    }
-    s->staging_dir = kl_xprintf("%s/uploads", staging);
-    kl_dir_remove(s->staging_dir); /* remove uploads that the last shutdown interrupted */
-    return kl_dir_create(s->staging_dir, 0700, err);
-}
-
-/* Loads the master key. If there is one, also disables core dumps, which would contain keys and plaintext. */
-static enum kl_rc load_master_key(struct kl_server *s, struct kl_err *err) {
-    const struct kl_config *c = s->config;
-    const struct kl_master_key_options o = {.current = c->encryption_master_key,
-        .previous = c->encryption_previous_master_key,
-        .command = c->encryption_command.items,
-        .n_command = c->encryption_command.count,
-        .data_dir = c->storage_data_path,
-        .retry_ms = KMS_RETRY_MS};
-    KL_TRY(kl_master_key_new(&o, &s->master_key, err));
-    if (s->master_key != NULL && s->mode == KL_SERVER_PROGRAM) {
-        /* Linux ignores a limit of 0 if dumps are piped to a program, but a limit of 1 prevents both kinds. */
-        setrlimit(RLIMIT_CORE, &(struct rlimit){1, 1});
-    }
-    return KL_OK;
-}
-
-/* Returns true if the data directory must contain a store. A cluster node without a Raft log needs none, because it
- * joins as a new member. */
-static bool has_had_store(const struct kl_config *c) {
-    kl_autofree char *path =
-        kl_xprintf("%s/%s", c->storage_data_path, kl_server_is_clustered(c) ? "raft/member" : STORE_MARKER);
-    return kl_path_exists(path);
-}
-
-/* Opens the store's files, or creates them if the data directory has never had a store. */
-static enum kl_rc open_store_files(struct kl_server *s, const struct kl_kv_options *o, struct kl_err *err) {
-    kl_autofree char *marker = kl_xprintf("%s/" STORE_MARKER, s->config->storage_data_path);
-    kl_autofree char *current = kl_xprintf("%s/CURRENT", o->path);
-    if (has_had_store(s->config) && access(current, F_OK) != 0 && errno == ENOENT) {
-        kl_fail(err, KL_E_CORRUPT, "cannot open the store: %s is missing", kl_path_exists(o->path) ? current : o->path);
-        kl_err_hint(err, "Nothing was changed. Restore it, or see docs/operating/corruption.md.");
-        return KL_E_CORRUPT;
-    }
-    KL_TRY(kl_kv_open(o, &s->store, err));
-    return kl_path_exists(marker) ? KL_OK : kl_file_write_atomic(marker, KL_S(""), 0600, err);
-}
-
-/* Opens the store, initializes it if it is new, and loads the catalog. `follows` means that it applies a Raft log. */
-static enum kl_rc open_store(struct kl_server *s, bool follows, struct kl_err *err) {
-    const struct kl_config *c = s->config;
-    KL_TRY(load_master_key(s, err));
-
-    kl_autofree char *path = kl_xprintf("%s/rocksdb", c->storage_data_path);
-    struct kl_kv_options o = {
-        .path = path,
-        .block_cache_bytes = (size_t)c->storage_rocksdb_block_cache_size,
-        .write_buffer_bytes = (size_t)c->storage_write_buffer_bytes,
-        .max_open_files = (int)c->storage_rocksdb_max_open_files,
-        .background_jobs = (int)c->storage_rocksdb_max_background_jobs,
-        .no_log = follows,
-        .master_key = s->master_key,
-    };
-    KL_TRY(kl_server_prepare_store(c, &o, err));
-    enum kl_rc rc = open_store_files(s, &o, err);
-    s->is_store_corrupt = rc == KL_E_CORRUPT;
-    KL_TRY(rc);
-    KL_TRY(kl_format_load(s->store, o.no_log, err));
-
-    /* A cluster uses many shards, so that they can be distributed over nodes in the future. */
-    unsigned shards = kl_server_is_clustered(c) ? CLUSTER_USER_SHARDS : (unsigned)c->storage_user_shards;
-    KL_TRY(kl_engine_init_store(s->store, shards, o.no_log, err));
-    KL_TRY(kl_user_keys_new(s->store, s->master_key, &s->user_keys, err));
-    return kl_catalog_open(s->store, &s->catalog, err);
-}
 
 /* Creates s->tokens with the configured secrets and lifetimes. */
 static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
@@ -618,12 +453,12 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     kl_database_set_names(c->postgres_database_names.items, c->postgres_database_names.count);
     kl_database_set_test_patterns(c->postgres_test_databases.items, c->postgres_test_databases.count);
     KL_TRY(kl_server_check_peers(c, err));
-    KL_TRY(open_data_dir(s, err));
+    KL_TRY(kl_server_open_data_dir(s, err));
     KL_TRY(kl_server_check_storage(s, err)); /* a new store records its group, so this check comes first */
     unsigned found_format;
-    KL_TRY(read_format(c->storage_data_path, &found_format, err));
-    KL_TRY(record_format(c, err));
-    KL_TRY(open_store(s, kl_server_is_clustered(s->config), err));
+    KL_TRY(kl_server_read_format(c->storage_data_path, &found_format, err));
+    KL_TRY(kl_server_record_format(c, err));
+    KL_TRY(kl_server_open_store(s, kl_server_is_clustered(s->config), err));
     KL_TRY(kl_server_check_store(s, err));
     KL_TRY(kl_server_locate_storage(s, true, err));
     KL_TRY(open_tokens(s, err));
@@ -673,8 +508,8 @@ static enum kl_rc try_start(struct kl_server *s, bool *ret_may_repair, struct kl
 
 /* Downloads the store of an intact node, without opening the local one. */
 static enum kl_rc repair_store(struct kl_server *s, struct kl_err *err) {
-    KL_TRY(open_data_dir(s, err));
-    KL_TRY(load_master_key(s, err));
+    KL_TRY(kl_server_open_data_dir(s, err));
+    KL_TRY(kl_server_load_master_key(s, err));
     return kl_server_join(s, err);
 }
 
@@ -714,7 +549,7 @@ static enum kl_rc require_database(const struct kl_config *c, struct kl_err *err
     bool exists = access(path, F_OK) == 0;
     int code = errno;
     free(path);
-    if (!exists && !has_had_store(c)) {
+    if (!exists && !kl_server_has_had_store(c)) {
         return kl_fail(err, KL_E_NOT_FOUND,
             "there is no database in %s (%s); specify its location with --data or --config", dir, strerror(code));
     }
@@ -736,8 +571,8 @@ static enum kl_rc print_digest(struct kl_kv *store, struct kl_err *err) {
 /* Opens the data directory, and returns the options that a check needs. */
 static enum kl_rc open_for_check(struct kl_server *s, struct kl_engine_options *ret, struct kl_err *err) {
     KL_TRY(require_database(s->config, err));
-    KL_TRY(open_data_dir(s, err));
-    KL_TRY(open_store(s, kl_server_is_clustered(s->config), err));
+    KL_TRY(kl_server_open_data_dir(s, err));
+    KL_TRY(kl_server_open_store(s, kl_server_is_clustered(s->config), err));
     KL_TRY(kl_server_locate_storage(s, false, err));
     *ret = (struct kl_engine_options){.store = s->store,
         .catalog = s->catalog,
@@ -795,7 +630,7 @@ static enum kl_rc accept_log_loss(struct kl_server *s, bool *ret_accepted, struc
         return kl_fail(err, KL_E_INVALID_INPUT, "--accept-log-loss requires the configuration of a single server");
     }
     KL_TRY(require_database(s->config, err));
-    KL_TRY(open_data_dir(s, err));
+    KL_TRY(kl_server_open_data_dir(s, err));
     kl_autofree char *store = kl_xprintf("%s/rocksdb", s->config->storage_data_path);
     uint64_t bytes;
     KL_TRY(kl_kv_measure_log_loss(store, &bytes, err));
@@ -886,9 +721,9 @@ enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err)
     pthread_mutex_init(&s.cpu_lock, NULL);
     pthread_mutex_init(&s.reload_lock, NULL);
 
-    enum kl_rc rc = open_data_dir(&s, err);
+    enum kl_rc rc = kl_server_open_data_dir(&s, err);
     if (rc == KL_OK) {
-        rc = load_master_key(&s, err);
+        rc = kl_server_load_master_key(&s, err);
     }
     if (rc == KL_OK) {
         rc = kl_server_recover_cluster(&s, err);
@@ -903,9 +738,9 @@ enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err)
 /* Creates the store like that of a standalone server, so that this node founds the group and sends it to the others. */
 static enum kl_rc prepare_rebuild(struct kl_server *s, const char *contact, struct kl_err *err) {
     KL_TRY(kl_server_check_rebuild(s->config, contact, err));
-    KL_TRY(open_data_dir(s, err));
-    KL_TRY(record_format(s->config, err));
-    KL_TRY(open_store(s, false, err));
+    KL_TRY(kl_server_open_data_dir(s, err));
+    KL_TRY(kl_server_record_format(s->config, err));
+    KL_TRY(kl_server_open_store(s, false, err));
     KL_TRY(kl_sharding_prepare_rebuild(s->store, contact, err));
     printf("Node %d will rebuild group 0 from the other groups, which it finds through %s.\n"
            "The shards of group 0, all login sessions, its jobs and the topic messages of SHARED tables are lost.\n"
