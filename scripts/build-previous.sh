@@ -1,24 +1,27 @@
 #!/usr/bin/env bash
-# build-previous.sh: builds the previous release from the git history into build/previous, unless that is done, and
-# prints the directory. It has that version's sources, and its programs in build/release. If KALAMDB_PREVIOUS names such
-# a directory, the script builds nothing.
+# build-previous.sh [RELEASE...]: builds earlier releases from the git history, unless that is done, and prints their
+# directories. Each has that version's sources, and its programs in build/release. A release is `previous` or
+# `baseline`, and the default is both. They are kept in KALAMDB_PREVIOUS, or else in build/previous.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-commit=c5d27d321 # version 0.1.0
-dir=${KALAMDB_PREVIOUS:-$PWD/build/previous/$commit}
+declare -A commits=(
+    [previous]=762bcdc4c # version 0.2.0
+    [baseline]=c5d27d321 # version 0.1.0
+)
+[ $# -gt 0 ] || set -- previous baseline
 
-if [ -z "${KALAMDB_PREVIOUS:-}" ] && [ ! -e "$dir/built" ]; then
-    if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
-        echo "the history lacks commit $commit: run 'git fetch --unshallow', or set KALAMDB_PREVIOUS" >&2
-        exit 1
+for release in "$@"; do
+    commit=${commits[$release]}
+    dir=${KALAMDB_PREVIOUS:-$PWD/build/previous}/$commit
+    if [ ! -e "$dir/built" ]; then
+        if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+            echo "the history lacks commit $commit: run 'git fetch --unshallow'" >&2
+            exit 1
+        fi
+        mkdir -p "$dir"
+        git archive "$commit" | tar -xC "$dir"
+        "$dir/scripts/build.sh" release kalamdb-server kalam >&2
+        touch "$dir/built"
     fi
-    mkdir -p "$dir"
-    git archive "$commit" | tar -xC "$dir"
-    "$dir/scripts/build.sh" release kalamdb-server kalam >&2
-    touch "$dir/built"
-fi
-if [ ! -x "$dir/build/release/kalamdb-server" ]; then
-    echo "$dir has no build/release/kalamdb-server: run 'make build' there" >&2
-    exit 1
-fi
-realpath "$dir"
+    realpath "$dir"
+done

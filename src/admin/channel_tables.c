@@ -8,7 +8,6 @@
  * does not trigger the periodic check, because a dump drops and creates it. */
 #include "catalog/channel_tables.h"
 #include "auth/supabase.h"
-#include "base/format.h"
 #include "ddl/change.h"
 #include "sql/sql.h"
 #include "storage/writer/module.h"
@@ -23,21 +22,20 @@
 
 static const struct channel_table {
     const char *ns, *name;
-    unsigned format; /* a server of an earlier format would not protect private channels */
     const char *definition;
 } channel_tables[] = {
-    {"dba", "realtime_broadcasts", KL_FORMAT_BASELINE,
+    {"dba", "realtime_broadcasts",
         "(channel TEXT, topic TEXT, payload TEXT) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 10)"},
-    {"dba", "realtime_presences", KL_FORMAT_BASELINE, PRESENCES},
-    {"dba", "realtime_private_presences", KL_FORMAT_0_2, PRESENCES},
-    {KL_REALTIME_NAMESPACE, "messages", KL_FORMAT_0_2,
+    {"dba", "realtime_presences", PRESENCES},
+    {"dba", "realtime_private_presences", PRESENCES},
+    {KL_REALTIME_NAMESPACE, "messages",
         "(topic TEXT, extension TEXT, payload JSONB, event TEXT, private BOOLEAN, updated_at TIMESTAMP, "
         "inserted_at TIMESTAMP, id UUID, CONSTRAINT use_realtime_send_instead_of_insert CHECK (false)) "
         "WITH (TYPE = 'SHARED')"},
 };
 
 static bool is_missing(const struct kl_cat *cat, const struct channel_table *t) {
-    return t->format <= kl_format() && kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name)) == NULL;
+    return kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name)) == NULL;
 }
 
 /* Creates a table and its namespace. Returns KL_E_EXISTS if an object has that name. */

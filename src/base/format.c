@@ -3,12 +3,13 @@
  *
  *     26   KalamDB 0.1.0
  *     27   KalamDB 0.2.0: the job verify_backup, log entries in which rows follow a logout of the feed, the
- *          flag of a change record that covers all cascades, the time of a connector's error, and private channels */
+ *          flag of a change record that covers all cascades, the time of a connector's error, and private channels
+ *     28   KalamDB 0.3.0: the format record of a single server */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_0_2
+#define NEWEST KL_FORMAT_0_3
 
 static _Atomic unsigned in_use = NEWEST;
 

@@ -1,9 +1,10 @@
 /* The format version: one number that covers the encoding of everything that the nodes of a cluster exchange, namely
  * log entries, frames, records, rows and checkpoints.
  *
- * A binary reads every version from the baseline to its newest, and writes the version in use. A single server uses the
- * newest version. A cluster keeps its current version until CLUSTER UPGRADE, so until then each node can be downgraded
- * to the previous binary. docs/internals/recipes.md describes how to change an encoding. Any thread. */
+ * A binary reads every version from the baseline to its newest, and writes only the newest two. A single server uses
+ * the newest version. A cluster keeps the previous one until CLUSTER UPGRADE, so until then each node can be downgraded
+ * to the previous binary. A cluster of an earlier version is outdated: its nodes serve nothing until its leader has
+ * raised the version. docs/internals/recipes.md describes how to change an encoding. Any thread. */
 #ifndef KL_BASE_FORMAT_H
 #define KL_BASE_FORMAT_H
 
@@ -11,8 +12,11 @@
 
 #define KL_FORMAT_BASELINE 26 /* the oldest format version that this binary reads */
 #define KL_FORMAT_0_2 27      /* the format of version 0.2.0 */
+#define KL_FORMAT_0_3 28      /* the format of version 0.3.0 */
 
 unsigned kl_format_newest(void); /* Returns the newest format version that this binary supports. */
+/* Returns the version from which a cluster can be upgraded one server at a time. */
+unsigned kl_format_previous(void);
 /* Returns the format version that this process writes. It can increase while the server runs. */
 unsigned kl_format(void);
 /* Sets the format version that this process writes. */
@@ -21,5 +25,9 @@ void kl_format_use(unsigned format);
 enum kl_rc kl_format_check(unsigned format, const char *subject, struct kl_err *err);
 /* Returns KL_E_UNSUPPORTED, with a message that names `feature` and CLUSTER UPGRADE, until `format` is in use. */
 enum kl_rc kl_format_require(unsigned format, const char *feature, struct kl_err *err);
+/* Returns true if the version in use is older than the previous one, so that this node must serve nothing. */
+bool kl_format_is_outdated(void);
+/* Returns KL_E_UNSUPPORTED if a node whose binary supports no version after `newest` must not be in this cluster. */
+enum kl_rc kl_format_check_peer(unsigned node, unsigned newest, struct kl_err *err);
 
 #endif

@@ -2,6 +2,26 @@
  * replace kl_format_newest only for callers in other files. Any thread. */
 #include "base/format.h"
 
+unsigned kl_format_previous(void) { return kl_format_newest() - 1; }
+
+bool kl_format_is_outdated(void) { return kl_format() < kl_format_previous(); }
+
+enum kl_rc kl_format_check_peer(unsigned node, unsigned newest, struct kl_err *err) {
+    if (newest < kl_format()) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "the cluster uses format %u, but node %u supports formats only up to %u: install a newer "
+            "version of KalamDB on that node",
+            kl_format(), node, newest);
+    }
+    if (kl_format_is_outdated() && newest < kl_format_newest()) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "a cluster of format %u cannot be upgraded one server at a time, and node %u runs an older version: "
+            "stop all servers, and start them with the new version",
+            kl_format(), node);
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_format_check(unsigned format, const char *subject, struct kl_err *err) {
     if (format < KL_FORMAT_BASELINE) {
         kl_fail(err, KL_E_UNSUPPORTED, "%s has format %u, but the oldest format that this server supports is %u",

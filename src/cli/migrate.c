@@ -700,15 +700,13 @@ static bool apply_file(struct runner *r) {
 
 /* Creates the ledger, or adds the column that version 0.1.0 lacks. That version names the columns that it writes. */
 static bool prepare_ledger(struct kl_cli *cli) {
-    if (kl_project__execute(cli, CREATE_LEDGER) < 0) {
-        return false;
-    }
-    /* An ALTER that changes nothing could still wait for another runner's transaction. */
+    /* DDL that changes nothing could still wait for another runner's transaction, or for CLUSTER UPGRADE. */
     const int64_t n_found = kl_project__execute(cli, FIND_BREAKING_COLUMN);
     if (n_found != 0) {
         return n_found > 0;
     }
-    return kl_project__execute(cli, "ALTER TABLE dba.migrations ADD COLUMN IF NOT EXISTS breaking_at TIMESTAMP") >= 0;
+    return kl_project__execute(cli, CREATE_LEDGER) >= 0 &&
+           kl_project__execute(cli, "ALTER TABLE dba.migrations ADD COLUMN IF NOT EXISTS breaking_at TIMESTAMP") >= 0;
 }
 
 static bool start_runner(struct runner *r) {

@@ -12,7 +12,6 @@
     "SELECT id, kind, namespace_id, name, sql, repeats, description FROM pg_catalog.kalam_allowed_requests()"
 enum { ID, KIND, NAMESPACE, NAME, SQL, REPEATS, DESCRIPTION };
 
-#define UNDEFINED_FUNCTION "42883"
 #define SQL_SHOWN_BYTES 200
 
 static const char *field(const json_t *row, size_t column) {
@@ -130,18 +129,6 @@ static json_t *rows_of(const struct query *q) {
     return rows;
 }
 
-/* Returns true, after a warning, if the last query has reached a server of version 0.1.0. During the upgrade of a
- * cluster, that can be the leader, even if the connected server is newer. */
-static bool detect_old_server(struct query *q) {
-    if (!q->reply.failed || strcmp(q->reply.sqlstate, UNDEFINED_FUNCTION) != 0) {
-        return false;
-    }
-    q->list->is_unsupported = true;
-    kl_project__log(q->list->cli, "warning",
-        "the server is too old to check whether a migration breaks a listed request; continuing without that check");
-    return true;
-}
-
 /* Returns the name of a row's entry, which the caller frees. */
 static char *entry_name(const json_t *row) {
     return is_operation(row) ? kl_xstrdup(field(row, NAME))
@@ -185,12 +172,9 @@ bool kl_listed_requests_read(
     l->file = m;
     l->n_broken = 0;
     json_object_clear(l->working);
-    if (l->is_unsupported) {
-        return true;
-    }
     if (!run(&q, REQUESTS)) {
-        return q.reply.failed && (detect_old_server(&q) || kl_project__fail(l->cli, q.reply.hint,
-                                                               "cannot bind the listed requests: %s", q.reply.message));
+        return q.reply.failed &&
+               kl_project__fail(l->cli, q.reply.hint, "cannot bind the listed requests: %s", q.reply.message);
     }
     json_auto_t *rows = select_working(l, rows_of(&q));
     json_object_update_new(l->working, index_rows(rows));
@@ -313,14 +297,14 @@ static bool report(struct kl_listed_requests *l, json_t *broken) {
 
 enum kl_request_check kl_listed_requests_check(struct kl_listed_requests *l, struct kl_migration_session *session,
     bool in_transaction, struct kl_reply *ret_rejection) {
-    if (l->is_unsupported || json_object_size(l->working) == 0) {
+    if (json_object_size(l->working) == 0) {
         return KL_REQUESTS_PASS;
     }
     __attribute__((cleanup(query_deinit))) struct query q = {l, session, {0}};
     json_auto_t *broken = json_object();
     const char *begin = in_transaction ? "SAVEPOINT kalam_check" : "BEGIN ISOLATION LEVEL READ COMMITTED";
     const char *end = in_transaction ? "ROLLBACK TO kalam_check; RELEASE kalam_check" : "ROLLBACK";
-    if (!run(&q, begin) || !(find_broken(&q, broken) || detect_old_server(&q)) || !run(&q, end)) {
+    if (!run(&q, begin) || !find_broken(&q, broken) || !run(&q, end)) {
         *ret_rejection = q.reply;
         q.reply = (struct kl_reply){0};
         return KL_REQUESTS_UNKNOWN;

@@ -12,9 +12,8 @@
 /* The requests that older clients can send to the database. */
 struct kl_listed_requests {
     struct kl_cli *cli;
-    bool is_unsupported; /* the server cannot bind them, which has been reported */
-    bool was_read;       /* the entries that cannot be checked have been reported */
-    json_t *retained;    /* has a key for each generated entry that pruning keeps; NULL if nothing will be pruned */
+    bool was_read;    /* the entries that cannot be checked have been reported */
+    json_t *retained; /* has a key for each generated entry that pruning keeps; NULL if nothing will be pruned */
     /* The current attempt at a file: */
     const struct kl_migration *file;
     json_t *working; /* maps an id to the row of each request that worked before the file, and has not broken since */

@@ -28,9 +28,9 @@ enum kl_rc kl_format_get(struct kl_kv *s, unsigned *ret, struct kl_err *err) {
     return rc;
 }
 
-/* A node without the record has not received its cluster's data yet, and uses the baseline format. */
+/* A node without the record has not received its cluster's data yet, and uses the previous format. */
 enum kl_rc kl_format_load(struct kl_kv *s, bool clustered, struct kl_err *err) {
-    unsigned format = KL_FORMAT_BASELINE;
+    unsigned format = kl_format_previous();
     enum kl_rc rc = kl_format_get(s, &format, err);
     KL_TRY(kl_ignore_missing(rc));
     kl_format_use(clustered ? format : kl_format_newest());

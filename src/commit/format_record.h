@@ -3,8 +3,8 @@
  *
  *   format, key KL_META_FORMAT:   u16 le
  *
- * The first leader writes the record, and CLUSTER UPGRADE raises the version. A standalone server has no such
- * record. */
+ * The first leader writes the record, and CLUSTER UPGRADE raises the version. A standalone server has the record
+ * only if its data had to be migrated: it holds the former version until the commit of that migration. */
 #ifndef KL_COMMIT_FORMAT_RECORD_H
 #define KL_COMMIT_FORMAT_RECORD_H
 

@@ -28,16 +28,3 @@ enum kl_rc kl__index_reset_suspects(struct kl_engine *e, uint32_t table, struct 
     }
     return changed ? KL_OK : KL_E_UNCHANGED;
 }
-
-static enum kl_rc op_reset(struct kl__ddl_change *c, struct kl_err *err) {
-    return kl__index_reset_suspects(c->engine, 0, err);
-}
-
-void kl_index_repair_all(struct kl_engine *e) {
-    struct kl_err err = {0};
-    if (kl__ddl_change_blocking(&(struct kl__ddl_change){.engine = e, .op = op_reset, .pause = true}, &err) != KL_OK) {
-        kl_log_error("index", "partial and expression indexes of version 0.1.0 need REINDEX: %s", err.msg);
-        return;
-    }
-    kl__index_build_suspects(e, 0);
-}

@@ -20,7 +20,5 @@ static inline bool kl__index_is_suspect(const struct kl_index *ix) {
 enum kl_rc kl__index_reset_suspects(struct kl_engine *e, uint32_t table, struct kl_err *err);
 /* Starts to build those indexes in the background after the commit, and returns their number. Any thread. */
 size_t kl__index_build_suspects(struct kl_engine *e, uint32_t table);
-/* Performs both steps for all tables of a single server, or logs an error. Blocks until the catalog has changed. */
-void kl_index_repair_all(struct kl_engine *e);
 
 #endif

@@ -1,21 +1,24 @@
-/* Manages the data format version of a cluster; see upgrade.h.
+/* Manages the data format version; see upgrade.h.
  *
  * The log entry that raises the version is the last one written in the old format. A member that was downgraded to an
  * older server version at the same time can therefore still read the entry, and exits with a message that explains the
  * problem. Other Raft groups receive the format record through the feed. */
 #include "ddl/upgrade.h"
-#include "ddl/ddl.h"
+#include "ddl/change.h"
 #include "ddl/index_repair.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/replicate.h"
 
+#include <unistd.h>
+
 #define TARGET "cluster"
+#define RETRY_US 1000000
 
 /* The format record is flushed before anything is written in the new format, so that an older server version finds it
  * at startup. */
 void kl__format_adopt(struct kl_engine *e, unsigned format) {
     struct kl_err err;
-    if (format <= kl_format()) {
+    if (format == 0 || format == kl_format()) {
         return;
     }
     if (kl_kv_flush(e->options.store, KL_CF_META, &err) != KL_OK) {
@@ -44,6 +47,42 @@ enum kl_rc kl__format_begin(struct kl_engine *e, struct kl_err *err) {
     enum kl_rc rc = kl_format_get(e->options.store, &format, err);
     return rc == KL_E_NOT_FOUND ? commit_format(e, kl_format_newest(), err) : rc;
 }
+
+/* ---- migration ---- */
+
+/* Migrates data of format 26, and records the new format in the same commit, so that no crash can skip a step. */
+static enum kl_rc op_migrate(struct kl__ddl_change *c, struct kl_err *err) {
+    enum kl_rc rc = kl__index_reset_suspects(c->engine, 0, err);
+    KL_TRY(rc == KL_E_UNCHANGED ? KL_OK : rc);
+    kl_format_put(c->batch, kl_format_newest());
+    return kl_fault_check("format.migrate", err);
+}
+
+/* Returns true if the store has the record of a format that this server must replace without CLUSTER UPGRADE. */
+static bool needs_migration(struct kl_engine *e, unsigned format) {
+    return e->cluster == NULL ? format < kl_format_newest() : format < kl_format_previous() && kl__owns_global_data(e);
+}
+
+enum kl_rc kl__format_migrate(struct kl_engine *e, struct kl_err *err) {
+    unsigned format;
+    enum kl_rc rc = kl_format_get(e->options.store, &format, err);
+    if (rc != KL_OK || !needs_migration(e, format)) {
+        return kl_ignore_missing(rc);
+    }
+
+    /* A cluster cannot be repaired by a statement meanwhile, so its leader waits for the cause of a failure to end. */
+    struct kl__ddl_change c = {.engine = e, .op = op_migrate, .pause = true};
+    while ((rc = kl__ddl_change_blocking(&c, err)) != KL_OK && e->cluster != NULL && !e->follows && !e->stopping) {
+        kl_log_error(TARGET, "could not migrate the data of format %u, will retry: %s", format, err->msg);
+        usleep(RETRY_US);
+    }
+    KL_TRY(rc);
+    (void)kl_fault("format.migrated");
+    kl__format_adopt(e, kl_format_newest());
+    return KL_OK;
+}
+
+/* ---- CLUSTER UPGRADE ---- */
 
 /* Appends a description of each member that prevents the upgrade, because it is offline or runs an older version. */
 static void describe_blockers(const struct kl_raft_state *s, unsigned newest, struct kl_buf *out) {
@@ -99,40 +138,20 @@ static enum kl_rc check_other_groups(struct kl_engine *e, struct kl_err *err) {
     return rc;
 }
 
-/* Discards the suspect indexes in the commit that leaves format 26, so that no crash can skip their repair. */
-static enum kl_rc op_reset_indexes(struct kl__ddl_change *c, struct kl_err *err) {
-    KL_TRY(kl__index_reset_suspects(c->engine, 0, err));
-    kl_format_put(c->batch, kl_format_newest());
-    return KL_OK;
-}
-
-/* Commits the newest format, and sets *ret_rebuilt to the number of indexes whose rebuild it has started. */
-static enum kl_rc raise_format(struct kl_engine *e, size_t *ret_rebuilt, struct kl_err *err) {
-    KL_TRY(kl__format_check_members(e, kl_format_newest(), err));
-    if (kl_format() >= kl_format_newest()) {
-        return KL_OK;
-    }
-    struct kl__ddl_change c = {.engine = e, .op = op_reset_indexes, .pause = true};
-    KL_TRY(kl_format() < KL_FORMAT_0_2 ? kl__ddl_change(&c, err) : KL_OK);
-    if (!c.changed) {
-        return commit_format(e, kl_format_newest(), err);
-    }
-    kl__format_adopt(e, kl_format_newest());
-    *ret_rebuilt = kl__index_build_suspects(e, 0);
-    return KL_OK;
-}
-
 struct upgrade {
     struct kl_shard_call call;
     struct kl__wait wait;
-    size_t n_rebuilt;
     enum kl_rc rc;
     struct kl_err *err;
 };
 
 static void run_upgrade(struct kl_shard_call *call) {
     struct upgrade *u = KL_CONTAINER_OF(call, struct upgrade, call);
-    u->rc = raise_format(kl__writer_current()->engine, &u->n_rebuilt, u->err);
+    struct kl_engine *e = kl__writer_current()->engine;
+    u->rc = kl__format_check_members(e, kl_format_newest(), u->err);
+    if (u->rc == KL_OK && kl_format() < kl_format_newest()) {
+        u->rc = commit_format(e, kl_format_newest(), u->err);
+    }
     kl__wait_done(&u->wait);
 }
 
@@ -150,9 +169,6 @@ enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err) {
             before, kl_format());
     } else {
         kl__ddl_set_message(d, "The cluster already uses format %u, the newest that its nodes support", before);
-    }
-    if (u.n_rebuilt > 0) {
-        kl__ddl_add_notice(d, "partial and expression indexes are being rebuilt; see system.indexes");
     }
     return KL_OK;
 }

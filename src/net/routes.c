@@ -1,6 +1,7 @@
 /* Maps paths to endpoints. One function serves every path, because the table is short and all paths need the same
  * checks in the same order: limits, preflight, method. */
 #include "net/routes/routes.h"
+#include "base/format.h"
 #include "net/core/feed_wait.h"
 #include "net/core/oauth.h"
 #include "net/core/routing.h"
@@ -222,6 +223,13 @@ static bool lacks_tls(const struct kl_net__request *r) {
     return r->loop->net->options.require_tls && !r->https && !r->local && !r->forwarded;
 }
 
+static void respond_outdated(struct kl_net__request *r) {
+    struct kl_err err = {0};
+    kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has not left format %u yet; try again", kl_format());
+    kl_err_hint(&err, "Stop all servers, and start them with the new version.");
+    kl_net__respond_failure(r, KL_E_CLUSTER_UNAVAILABLE, &err);
+}
+
 void kl_net__route(struct kl_net__request *r) {
     if (r->headers.kalam_forwarded.len && !kl_net__verify_forwarded(r)) {
         kl_net__respond_error(r, 403, "forbidden",
@@ -257,6 +265,8 @@ void kl_net__route(struct kl_net__request *r) {
     }
     if (!route) {
         respond_not_found(r);
+    } else if (!is_probe && kl_format_is_outdated()) {
+        respond_outdated(r);
     } else if (!(method_of(r) & route->methods)) {
         struct kl_slice allowed = KL_S("GET, OPTIONS");
         if (route->methods & PUT) {

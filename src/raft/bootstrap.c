@@ -154,12 +154,7 @@ static enum kl_rc check_data(const struct kl__hello *a, const struct kl__hello *
 
 enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err *err) {
     struct kl_raft *c = ctx;
-    if (peer->newest_format < kl_format()) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
-            "the cluster uses format %u, but node %u supports formats only up to %u: install a newer "
-            "version of KalamDB on that node",
-            kl_format(), peer->node, peer->newest_format);
-    }
+    KL_TRY(kl_format_check_peer(peer->node, peer->newest_format, err));
     KL_TRY(kl__hello_check_master_keys(peer, &c->hello, err));
     KL_TRY(kl__node_check_incarnation(c, peer, err));
     KL_TRY(check_data(&c->hello, peer, err));

@@ -6,6 +6,7 @@
  * if nothing arrives on it for 5 s, not even a response to a ping.
  *
  * Runs on the event loop's thread. */
+#include "base/format.h"
 #include "raft/conn.h"
 
 #include <errno.h>
@@ -212,6 +213,12 @@ static void refuse(struct kl__conn *c, const struct kl_err *err) {
     kl__conn_frame(c, KL__FRAME_REFUSED, kl_slice_str(err->msg));
 }
 
+/* Validates the hello of a node of another Raft group. */
+static enum kl_rc check_group_call(const struct kl__conn *c, const struct kl__hello *h, struct kl_err *err) {
+    KL_TRY(kl_format_check_peer(h->node, h->newest_format, err));
+    return kl__hello_check_master_keys(h, c->links->options.self, err);
+}
+
 /* Handles the hello, the first frame of a connection. The connection is rejected, handed to another thread for blocking
  * calls (channel.h), or becomes the peer's open connection. */
 static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
@@ -224,8 +231,7 @@ static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct
     KL_TRY(kl__hello_decode(f->body, &h, err));
     /* A node of another Raft group has proved that it knows the secret, and may send requests without being a peer. */
     bool is_group_call = f->type == KL__FRAME_CHANNEL && h.group != c->links->options.self->group;
-    enum kl_rc rc =
-        is_group_call ? kl__hello_check_master_keys(&h, c->links->options.self, err) : check_hello(c, &h, &p, err);
+    enum kl_rc rc = is_group_call ? check_group_call(c, &h, err) : check_hello(c, &h, &p, err);
     if (rc != KL_OK) {
         refuse(c, err);
         return KL_OK;

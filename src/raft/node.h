@@ -118,7 +118,7 @@ struct kl__node_config {
 
 /* A node's copy of the state that leaders replicate outside the log; see kl_raft_set_relay_copy. */
 struct kl__relay_copy {
-    bool is_known;  /* false before the node's first report, and for a node of version 0.1.0 */
+    bool is_known;  /* false before the node's first report */
     uint64_t term;  /* 0 if the node has no copy */
     int64_t age_ms; /* time since the copy was last current */
 };

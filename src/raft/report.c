@@ -4,7 +4,7 @@
  *     report   n u8 | n metrics, i64 each, in the order of KL_RAFT_METRICS | hostname, version, os, arch, each
  *              with a varint length | n u8 | n settings: name with a varint length, digest u64 |
  *              8 ids of nodes whose api_addr is unreachable, u16 each | reaches a quorum of responsive disks u8 |
- *              term u64 and age i64 of the copy of the relayed state, which version 0.1.0 omits and ignores
+ *              term u64 and age i64 of the copy of the relayed state
  *
  * A node of a different version may send more or fewer metrics. Runs on the cluster thread. */
 #include "raft/members.h"

@@ -15,6 +15,7 @@
 #include "request/migration/migration.h"
 #include "request/read/join.h"
 #include "request/run.h"
+#include "request/schema_gate.h"
 #include "request/server_tables.h"
 #include "request/user_statements.h"
 #include "sql/command/routine_syntax.h"
@@ -284,6 +285,7 @@ static const struct kl_sql_piece *prepare_action(const struct kl__stmt *s) {
 /* Checks the restrictions on a plan that depend on the request. `policy_table` is the result of find_policy_table. */
 static enum kl_rc check_plan(
     struct kl__run *r, struct kl__stmt *s, enum kl_users_mode users, const struct kl_table *policy_table) {
+    KL_TRY(kl__check_schema_gate(r->engine, s->bound.plan, r->err));
     KL_TRY(kl__check_locking_clause(s, r->err));
     if (users != KL_USERS_OWN) {
         KL_TRY(kl__all_users_check(r, s, r->err));

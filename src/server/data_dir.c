@@ -13,7 +13,10 @@
 #define LAST_FORMAT_WITHOUT_FILE 11
 #define STORE_MARKER "store-created" /* an empty file in a data directory that has had a store */
 
-enum kl_rc kl_server_read_format(const char *dir, unsigned *ret, struct kl_err *err) {
+/* Reads the file `format`, which holds a decimal format version that a server must support to open the data directory.
+ * Sets *ret to 0 for a new directory, and fails if the format is not supported. The version is kept outside the store,
+ * because opening the store already changes its files. */
+static enum kl_rc read_format(const char *dir, unsigned *ret, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/format", dir);
     kl_autofree char *subject = kl_xprintf("the data directory %s", dir);
     if (!kl_path_exists(path)) {
@@ -45,9 +48,11 @@ enum kl_rc kl_server_read_format(const char *dir, unsigned *ret, struct kl_err *
     return KL_OK;
 }
 
-enum kl_rc kl_server_record_format(const struct kl_config *c, struct kl_err *err) {
+/* Raises the version in the file `format` before the server writes data. A cluster node records the baseline, because
+ * its store has the cluster's version (commit/format_record.h). The caller holds the directory's lock. */
+static enum kl_rc record_format(const struct kl_config *c, struct kl_err *err) {
     unsigned stored = 0, format = kl_server_is_clustered(c) ? KL_FORMAT_BASELINE : kl_format_newest();
-    KL_TRY(kl_server_read_format(c->storage_data_path, &stored, err));
+    KL_TRY(read_format(c->storage_data_path, &stored, err));
     if (stored >= format) {
         return KL_OK;
     }
@@ -59,7 +64,7 @@ enum kl_rc kl_server_record_format(const struct kl_config *c, struct kl_err *err
 enum kl_rc kl_server_open_data_dir(struct kl_server *s, struct kl_err *err) {
     const char *dir = s->config->storage_data_path;
     unsigned format;
-    KL_TRY(kl_server_read_format(dir, &format, err));
+    KL_TRY(read_format(dir, &format, err));
 
     KL_TRY(kl_dir_create(dir, 0700, err));
     char *lock = kl_xprintf("%s/kalamdb.lock", dir);
@@ -157,4 +162,48 @@ enum kl_rc kl_server_open_store(struct kl_server *s, bool follows, struct kl_err
     KL_TRY(kl_engine_init_store(s->store, shards, o.no_log, err));
     KL_TRY(kl_user_keys_new(s->store, s->master_key, &s->user_keys, err));
     return kl_catalog_open(s->store, &s->catalog, err);
+}
+
+/* Gives the store of a standalone server a format record, unless it has one. The file `format` cannot serve for that,
+ * because it is raised before the migration, and is not replicated if the server founds a cluster. */
+static enum kl_rc await_migration(struct kl_server *s, unsigned format, struct kl_err *err) {
+    struct kl_position at;
+    unsigned recorded;
+    enum kl_rc rc = kl_commit_log_applied(s->store, &at, err);
+    if (rc == KL_E_NOT_FOUND) {
+        rc = kl_format_get(s->store, &recorded, err);
+    }
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+
+    kl_auto_batch *batch = kl_batch_new(s->store);
+    kl_format_put(batch, format);
+    struct kl_commit commit = {.shard = KL_SHARD_META, .batch = batch};
+    struct kl_commit_log *log = kl_commit_log_new(s->store, true);
+    rc = kl_commit_log_recover(log, KL_SHARD_META, &commit.last_seq, err);
+    if (rc == KL_OK) {
+        rc = kl_commit_log_commit(log, &commit, 1, err);
+    }
+    kl_commit_log_free(log);
+    KL_TRY(rc);
+    KL_TRY(kl_kv_flush(s->store, KL_CF_META, err)); /* the store of a cluster node has no write-ahead log */
+    return kl_format_load(s->store, kl_server_is_clustered(s->config), err);
+}
+
+enum kl_rc kl_server_open_for_writing(struct kl_server *s, bool follows, struct kl_err *err) {
+    unsigned found;
+    KL_TRY(read_format(s->config->storage_data_path, &found, err));
+    if (found == 0) {
+        KL_TRY(record_format(s->config, err));
+    }
+    KL_TRY(kl_server_open_store(s, follows, err));
+    KL_TRY(kl_server_check_store(s, err));
+    if (found != 0 && found < kl_format_previous()) {
+        KL_TRY(await_migration(s, found, err));
+    }
+    (void)kl_fault("format.before_file");
+    KL_TRY(record_format(s->config, err));
+    (void)kl_fault("format.after_file");
+    return KL_OK;
 }

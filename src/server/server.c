@@ -16,7 +16,6 @@
 #include "auth/user_keys.h"
 #include "cluster/sharding/sharding.h"
 #include "commit/format_record.h"
-#include "ddl/index_repair.h"
 #include "engine/scheduler.h"
 #include "kv/log_loss.h"
 #include "oidc/oidc.h"
@@ -455,11 +454,7 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     KL_TRY(kl_server_check_peers(c, err));
     KL_TRY(kl_server_open_data_dir(s, err));
     KL_TRY(kl_server_check_storage(s, err)); /* a new store records its group, so this check comes first */
-    unsigned found_format;
-    KL_TRY(kl_server_read_format(c->storage_data_path, &found_format, err));
-    KL_TRY(kl_server_record_format(c, err));
-    KL_TRY(kl_server_open_store(s, kl_server_is_clustered(s->config), err));
-    KL_TRY(kl_server_check_store(s, err));
+    KL_TRY(kl_server_open_for_writing(s, kl_server_is_clustered(c), err));
     KL_TRY(kl_server_locate_storage(s, true, err));
     KL_TRY(open_tokens(s, err));
     KL_TRY(start_oidc(s, err));
@@ -472,9 +467,6 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
         KL_TRY(kl_databases_new(s, &s->databases, err));
     }
     KL_TRY(start_engine(s, err));
-    if (found_format == KL_FORMAT_BASELINE && !kl_server_is_clustered(c)) { /* a cluster waits for CLUSTER UPGRADE */
-        kl_index_repair_all(s->engine);
-    }
     KL_TRY(start_net(s, err));
     if (s->mode == KL_SERVER_PROGRAM) { /* the jobs of tests and of embedded databases never run */
         kl_engine_run_schedules(s->engine);
@@ -739,8 +731,7 @@ enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err)
 static enum kl_rc prepare_rebuild(struct kl_server *s, const char *contact, struct kl_err *err) {
     KL_TRY(kl_server_check_rebuild(s->config, contact, err));
     KL_TRY(kl_server_open_data_dir(s, err));
-    KL_TRY(kl_server_record_format(s->config, err));
-    KL_TRY(kl_server_open_store(s, false, err));
+    KL_TRY(kl_server_open_for_writing(s, false, err));
     KL_TRY(kl_sharding_prepare_rebuild(s->store, contact, err));
     printf("Node %d will rebuild group 0 from the other groups, which it finds through %s.\n"
            "The shards of group 0, all login sessions, its jobs and the topic messages of SHARED tables are lost.\n"

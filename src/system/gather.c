@@ -2,10 +2,9 @@
  * groups had the same shard map, so that a move neither omits nor repeats a user.
  *
  *     gather     relation u32 | column count u16 | session | is list u8 | count u32 | the listed users
- *                | [1 u8, since format 27 and only for system.connectors: requests the times of errors]
+ *                | [1 u8, only for system.connectors: requests the times of errors]
  *     response   version of the shard map u64 | for each row: values, as in remote.c | [time of last_error i64] */
 #include "system/gather.h"
-#include "base/format.h"
 #include "modules/connectors/connector.h"
 #include "sql/exec/notices.h"
 #include "sql/settings/session_codec.h"
@@ -317,7 +316,7 @@ enum kl_rc kl__sys_gather(struct kl__sys *r, const struct kl_table *t, struct kl
     for (size_t i = 0; i < n_users; i++) {
         kl_buf_lstr(&request, r->users.list[i]);
     }
-    bool has_times = t->id == KL_SYS_CONNECTORS && kl_format() >= KL_FORMAT_0_2;
+    bool has_times = t->id == KL_SYS_CONNECTORS;
     if (has_times) {
         kl_buf_u8(&request, 1);
     }

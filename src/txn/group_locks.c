@@ -9,7 +9,6 @@
  * The mutex of either list is acquired before that of the lock manager. */
 #include "txn/group_locks.h"
 
-#include "base/format.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/locks/mirror.h"
@@ -22,9 +21,8 @@
 #include <unistd.h>
 
 /* Without a renewal, a proxy expires after LEASE_MS, and its owner considers the locks lost after LOST_MS. It may
- * notice that one request later. An owner of version 0.1.0 can take longer, and relies on OLD_LEASE_MS. */
+ * notice that one request later. */
 #define LEASE_MS 6000
-#define OLD_LEASE_MS 10000
 #define LOST_MS 4000
 #define RENEW_MS 500
 #define REQUEST_MS 1000
@@ -85,9 +83,7 @@ struct kl__group_locks {
 
 /* ---- proxies; the caller holds proxies_lock ---- */
 
-static int64_t next_expiry_ms(void) {
-    return kl_clock_mono_ms() + (kl_format() >= KL_FORMAT_0_2 ? LEASE_MS : OLD_LEASE_MS);
-}
+static int64_t next_expiry_ms(void) { return kl_clock_mono_ms() + LEASE_MS; }
 
 static void remove_proxy(struct proxy **link) {
     struct proxy *p = *link;

@@ -1,4 +1,4 @@
-// Upgrades from a real build of the previous release, with the team chat of that release. See README.md.
+// Upgrades from real builds of earlier releases, with their team chats. See README.md.
 import assert from 'node:assert/strict';
 import { cpSync, readFileSync } from 'node:fs';
 import type { TestContext } from 'node:test';
@@ -7,15 +7,17 @@ import { checkServer, verifyBackup } from '../it/lib/cold.js';
 import { runJob } from '../it/lib/group_recovery.js';
 import { addGroup, groupOf, type Sharded, startGroups, stopGroups } from '../it/lib/groups.js';
 import { MoveLoad, shardOf } from '../it/lib/moves.js';
-import { chatConfig, createChat, createMember, enter, request } from '../it/lib/private_channels.js';
+import { chatConfig, createChat, createMember, enter } from '../it/lib/private_channels.js';
 import { eventually } from '../it/lib/random.js';
 import { becomes } from '../it/lib/realtime.js';
 import { makeStorageDir, releaseBinary, Server } from '../it/lib/server.js';
 import { describe, test } from '../it/lib/test.js';
-import { assertRepaired, createSuspectIndexes, NEEDS_UPGRADE, newStatements } from '../it/lib/upgrade.js';
-import { Chat, previousBinary } from './upgrade/chat.js';
+import { assertRepaired, createSuspectIndexes, NEEDS_UPGRADE, schemaChanges } from '../it/lib/upgrade.js';
+import { buildRelease, Chat } from './upgrade/chat.js';
 
-const old = { binary: previousBinary };
+const [previous, baseline] = [buildRelease('previous'), buildRelease('baseline')];
+const releases = { 27: previous, 26: baseline };
+const previousBinary = previous.binary;
 const soon = <T>(attempt: () => T | Promise<T>) => eventually(attempt, 60_000);
 
 async function assertCompletes(node: Server, sql: string): Promise<void> {
@@ -29,6 +31,15 @@ async function restartAs(node: Server, binary: string): Promise<void> {
   await node.start();
 }
 
+/** Stops all servers, and then starts them with the new version. */
+async function restartAll(nodes: Server[]): Promise<void> {
+  await Promise.all(nodes.map((node) => node.stop()));
+  for (const node of nodes) {
+    node.binary = releaseBinary;
+    await node.start();
+  }
+}
+
 /** Starts an empty server of the new version, and restores a backup in it. */
 async function restore(t: TestContext, source: string): Promise<Server> {
   const server = await Server.start({ binary: releaseBinary, config: { 'auth.jwt_secret': SECRET } });
@@ -38,12 +49,12 @@ async function restore(t: TestContext, source: string): Promise<Server> {
   return server;
 }
 
-/** Starts a server of the previous release, whose newest messages are only in the log of its backup. */
-async function startSingle(t: TestContext) {
-  const server = await Server.start({ ...old, config: { 'auth.jwt_secret': SECRET } });
+/** Starts a server of an earlier release, whose newest messages are only in the log of its backup. */
+async function startSingle(t: TestContext, { binary, migrations }: typeof previous) {
+  const server = await Server.start({ binary, config: { 'auth.jwt_secret': SECRET } });
   const [chat, backups] = [new Chat([server]), makeStorageDir()];
   t.after(() => chat.stop().then(() => server.stop()));
-  await chat.create();
+  await chat.create(migrations);
   await server.root().ok(`CREATE BACKUP SCHEDULE nightly TO '${backups}' EVERY '30 days' WITH LOG`);
   const backup = await soon(async () => {
     const path = await server.root().value('SELECT last_backup FROM system.backup_schedules');
@@ -56,50 +67,54 @@ async function startSingle(t: TestContext) {
   return { server, chat, backups, backup };
 }
 
-describe('a single server', { concurrency: false }, () => {
-  for (const end of ['stop', 'kill'] as const) {
-    test(`opens the directory of the previous release after a ${end} under load`, async (t) => {
-      const { server, chat, backups } = await startSingle(t);
-      chat.start();
-      await chat.progress();
-      await server[end]();
-      server.binary = releaseBinary;
-      await server.start();
-      await chat.progress();
-      await chat.archive(server);
-      await chat.finish();
-      await chat.assertData(server);
-      await chat.assertSessions(server);
+for (const [format, release] of Object.entries(releases)) {
+  describe(`a single server of format ${format}`, { concurrency: false }, () => {
+    for (const end of ['stop', 'kill'] as const) {
+      test(`opens the directory after a ${end} under load`, async (t) => {
+        const { server, chat, backups } = await startSingle(t, release);
+        chat.start();
+        await chat.progress();
+        await server[end]();
+        server.binary = releaseBinary;
+        await server.start();
+        await chat.progress();
+        await chat.archive(server);
+        await chat.finish();
+        await chat.assertData(server);
+        await chat.assertSessions(server);
 
-      // Both versions have now written to the schedule's log.
+        // Both versions have now written to the schedule's log.
+        await server.stop();
+        checkServer(server);
+        await chat.assertData(await restore(t, `SCHEDULE nightly IN '${backups}'`));
+        server.binary = release.binary;
+        await assert.rejects(server.start(), new RegExp(`has format 28, but the newest format .* is ${format}`));
+        server.binary = releaseBinary;
+        await server.start();
+      });
+    }
+
+    test('restores a backup with its log', async (t) => {
+      const { server, chat, backup } = await startSingle(t, release);
       await server.stop();
-      checkServer(server);
-      await chat.assertData(await restore(t, `SCHEDULE nightly IN '${backups}'`));
-      server.binary = previousBinary;
-      await assert.rejects(server.start(), /has format 27, but the newest format .* is 26/);
-      server.binary = releaseBinary;
-      await server.start();
+      const copy = `${makeStorageDir()}/backup`;
+      cpSync(backup, copy, { recursive: true });
+      assert.equal(verifyBackup(copy).status, 0);
+
+      const restored = await restore(t, `'${copy}'`);
+      await chat.assertData(restored);
+      chat.nodes = [restored];
+      await chat.send(5);
+      await chat.archive(restored);
+      await chat.assertData(restored);
     });
-  }
-
-  test('restores a backup of the previous release with its log', async (t) => {
-    const { server, chat, backup } = await startSingle(t);
-    await server.stop();
-    const copy = `${makeStorageDir()}/backup`;
-    cpSync(backup, copy, { recursive: true });
-    assert.equal(verifyBackup(copy).status, 0);
-
-    const restored = await restore(t, `'${copy}'`);
-    await chat.assertData(restored);
-    chat.nodes = [restored];
-    await chat.send(5);
-    await chat.archive(restored);
-    await chat.assertData(restored);
   });
-});
+}
 
-describe('the incomplete indexes of the previous release', { concurrency: false }, () => {
-  test('are rebuilt by CLUSTER UPGRADE, and by a restore', async (t) => {
+describe('the incomplete indexes of version 0.1.0', { concurrency: false }, () => {
+  const old = { binary: baseline.binary };
+
+  test('are rebuilt after a full stop, and by a restore', async (t) => {
     const [cluster, backup] = [await startGroups([1], {}, old), `${makeStorageDir()}/backup`];
     t.after(() => stopGroups(cluster));
     await addGroup(cluster, 1, old);
@@ -109,9 +124,7 @@ describe('the incomplete indexes of the previous release', { concurrency: false 
     assert.deepEqual(await owner.rows('SELECT id FROM public.tasks WHERE n = 1 AND NOT done'), []);
     await assertCompletes(zero, `BACKUP DATABASE TO '${backup}'`);
 
-    await restartAs(one, releaseBinary);
-    await restartAs(zero, releaseBinary);
-    await soon(() => zero.root().ok('CLUSTER UPGRADE'));
+    await restartAll([one, zero]);
     await assertRepaired(zero);
     await assertCompletes(zero, `RESTORE DATABASE FROM '${backup}'`);
     await assertRepaired(zero);
@@ -136,9 +149,9 @@ describe('the incomplete indexes of the previous release', { concurrency: false 
   });
 });
 
-const deployments: Record<string, () => Promise<Sharded>> = {
-  'a cluster of three': async () => ({ groups: [await startCluster({ ...old, config: chatConfig })], config: {} }),
-  'two groups of three': async () => {
+const deployments: Record<string, (old: { binary: string }) => Promise<Sharded>> = {
+  'a cluster of three': async (old) => ({ groups: [await startCluster({ ...old, config: chatConfig })], config: {} }),
+  'two groups of three': async (old) => {
     const cluster = await startGroups([3], chatConfig, old);
     await addGroup(cluster, 3, old);
     return cluster;
@@ -177,19 +190,45 @@ async function assertBroadcasts(nodes: Server[], join: (node: Server) => ReturnT
 }
 
 for (const [name, start] of Object.entries(deployments)) {
+  test(`${name} of format 26 upgrades by a full stop under load`, async (t) => {
+    const cluster = await start({ binary: baseline.binary });
+    const nodes = cluster.groups.flat();
+    const chat = new Chat(nodes);
+    t.after(() => chat.stop().then(() => stopGroups(cluster)));
+    await untilReady(nodes);
+    await chat.create(baseline.migrations);
+    chat.start();
+    await chat.progress();
+
+    await restartAll(nodes);
+    await untilReady(nodes);
+    await chat.progress();
+    assert.match(await nodes[0].root().message('CLUSTER UPGRADE'), /already uses format 28/);
+    await chat.finish();
+    for (const node of nodes) {
+      await chat.assertData(node);
+      await chat.assertSessions(node);
+    }
+    for (const group of cluster.groups) {
+      await assertSameData(group);
+    }
+  });
+
   test(`${name} upgrades server by server under load`, async (t) => {
-    const cluster = await start();
+    const cluster = await start({ binary: previousBinary });
     const { groups } = cluster;
     const nodes = groups.flat();
     const [first] = nodes;
     const [chat, load, backups] = [new Chat(nodes), new MoveLoad(cluster, true, 60), makeStorageDir()];
     t.after(() => Promise.all([chat.stop(), load.stop()]).then(() => stopGroups(cluster)));
     await untilReady(nodes);
-    await chat.create();
+    await chat.create(previous.migrations);
+    await createChat(first);
     await load.start(2);
     await load.startService(1);
     const visitor = await first.createUser('visitor');
-    const statements = newStatements(backups, 'team.messages', 'mark_edited');
+    const member = await createMember(first, 'room');
+    const statements = schemaChanges('team.rooms');
     let rooms = 0;
 
     /** Moves the shards of a member and of a user of the load to the other group. */
@@ -208,21 +247,11 @@ for (const [name, start] of Object.entries(deployments)) {
       await Promise.all([chat.progress(), load.progress()]);
       const room = `public-${rooms++}`;
       await assertBroadcasts(nodes, (node) => enter(node, visitor, room, { private: false }));
+      await assertBroadcasts(nodes, (node) => enter(node, member, 'room'));
     }
     async function assertNeedsUpgrade(): Promise<void> {
-      for (const node of nodes) {
-        const { reply, socket } = await request(node, visitor, 'room');
-        socket.ws.close();
-        assert.equal(reply.status, 'error');
-        if (node.binary === previousBinary) {
-          continue;
-        }
-        // A node relays the connection to the user's group, where the previous release may reject it.
-        const mayReachOld = groups.length > 1 && nodes.some(({ binary }) => binary === previousBinary);
-        if (!mayReachOld || reply.response.reason !== 'private channels are not supported') {
-          assert.match(reply.response.reason, NEEDS_UPGRADE);
-        }
-        for (const sql of [...statements, "SELECT realtime.send('1', 'e', 'room')"]) {
+      for (const node of nodes.filter(({ binary }) => binary !== previousBinary)) {
+        for (const sql of statements) {
           await node.root().fail(sql, undefined, NEEDS_UPGRADE);
         }
       }
@@ -267,15 +296,15 @@ for (const [name, start] of Object.entries(deployments)) {
       }
     }
     await assertNeedsUpgrade();
-    await soon(async () => assert.match(await first.root().message('CLUSTER UPGRADE'), /from format 26 to 27/));
+    await soon(async () => assert.match(await first.root().message('CLUSTER UPGRADE'), /from format 27 to 28/));
     await assertWorks();
     await moveShards();
 
     await soon(() => nodes.at(-1)!.root().rows(`SHOW BACKUPS IN '${backups}'`));
     await assertCompletes(first, `VERIFY BACKUP FROM '${backups}/mixed-0'`);
-    await createChat(first);
-    const member = await createMember(first, 'room');
-    await assertBroadcasts(nodes, (node) => enter(node, member, 'room'));
+    for (const sql of statements) {
+      await first.root().all(sql);
+    }
     const channels = await Promise.all(nodes.map((node) => enter(node, member, 'room')));
     await nodes.at(-1)!.root().ok("SELECT realtime.send('1', 'e', 'room')");
     for (const channel of channels) {

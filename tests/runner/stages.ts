@@ -12,7 +12,7 @@ const SCENARIOS: Setup = {
   command: 'scripts/setup.sh test regress && scripts/setup-clients.sh prometheus caddy',
   seconds: 30,
 };
-const PREVIOUS_BUILD: Setup = { command: 'scripts/build-previous.sh', seconds: 600 };
+const PREVIOUS_BUILD: Setup = { command: 'scripts/build-previous.sh', seconds: 1200 };
 const FUZZ_BUILD: Setup = { command: 'scripts/setup.sh fuzz && scripts/build.sh fuzz', seconds: 480 };
 const TSAN_BUILD: Setup = { command: 'scripts/build.sh tsan test-server kalamdb-server kalam', seconds: 240 };
 const OPTIMIZED_BUILD: Setup = { command: 'scripts/build.sh optimized', seconds: 900 };

@@ -15,7 +15,7 @@ kl_test_server(test-server kalamdb-server)
 kl_test_server(test-server-next kalamdb-server-next next_format.c)
 target_include_directories(test-server-next SYSTEM PRIVATE ${KL_RAFT_DIR})
 foreach(function kl_format_newest kl_commit_log_entry kl_entry_open kl__frame_head kl__frame_next kl__job_encode
-        kl__job_decode)
+        kl__job_decode kl__change_record_put)
     target_link_options(test-server-next PRIVATE LINKER:--wrap=${function})
 endforeach()
 

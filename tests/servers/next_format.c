@@ -3,13 +3,14 @@
  * records also test checkpoints, which contain them.
  *
  * With the variable KL_NEWEST_FORMAT, it instead supports no format after that one, like an earlier release. A new
- * cluster of such servers therefore has not been upgraded.
+ * cluster of such servers therefore has not been upgraded. With 26, it also writes the change records of that format.
  *
  * The linker redirects each call to a wrapped function F from another file to __wrap_F. The original function is
  * __real_F. */
 #include "base/format.h"
 #include "commit/commit.h"
 #include "raft/link.h"
+#include "storage/history/format.h"
 #include "storage/jobs/jobs_internal.h"
 
 #include <stdlib.h>
@@ -28,6 +29,7 @@ WRAPPED(kl__frame_head);
 WRAPPED(kl__frame_next);
 WRAPPED(kl__job_encode);
 WRAPPED(kl__job_decode);
+WRAPPED(kl__change_record_put);
 
 unsigned next_kl_format_newest(void) {
     const char *limit = getenv("KL_NEWEST_FORMAT");
@@ -84,4 +86,11 @@ void next_kl__job_encode(const struct kl__job *job, struct kl_buf *out) {
 
 enum kl_rc next_kl__job_decode(struct kl_slice key, struct kl_slice rec, struct kl__job **ret, struct kl_err *err) {
     return real_kl__job_decode(key, strip_prefix(rec), ret, err);
+}
+
+void next_kl__change_record_put(
+    struct kl_batch *b, const struct kl_scope *scope, const struct kl__change_record *c, struct kl_buf *scratch) {
+    struct kl__change_record record = *c;
+    record.covers_cascades &= kl_format() >= KL_FORMAT_0_2;
+    real_kl__change_record_put(b, scope, &record, scratch);
 }

@@ -39,6 +39,7 @@
 /* ---- work that only the leader or a standalone server does ---- */
 
 enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
+    KL_TRY(kl__format_migrate(e, err));
     KL__EACH_MODULE (m, e, prepare) {
         m->prepare(e);
     }

@@ -6,7 +6,6 @@
  * A request confirms the entries up to its position. Group 0 retains the newest confirmed entries, because
  * --cluster-recover can move a group back. The limit is a size, because an outage can last for any time. */
 #include "auth/user_keys.h"
-#include "base/format.h"
 #include "cluster/sharding/internal.h"
 #include "modules/users/users.h"
 #include "storage/rpc/routing.h"
@@ -324,11 +323,9 @@ static unsigned classify_entry(struct kl_engine *e, const struct kl_batch *b, si
 }
 
 /* Returns true if an entry can join the commit of earlier ones, which would then have this size. An account's cached
- * claims are invalidated only after a commit, so they would still apply to the later rows of the same commit. On a
- * follower of version 0.1.0, so would a revoked token. */
+ * claims are invalidated only after a commit, so they would still apply to the later rows of the same commit. */
 static bool can_merge(unsigned earlier, unsigned next, size_t bytes) {
-    const unsigned excludes_rows = kl_format() >= KL_FORMAT_0_2 ? CHANGES_ACCESS : CHANGES_ACCESS | CHANGES_TOKENS;
-    if ((next & NEEDS_OWN_COMMIT) || ((earlier & excludes_rows) && (next & HAS_ROWS))) {
+    if ((next & NEEDS_OWN_COMMIT) || ((earlier & CHANGES_ACCESS) && (next & HAS_ROWS))) {
         return false;
     }
     return (earlier & (CHANGES_TOKENS | CHANGES_ACCESS)) == 0 || bytes <= REVOCATION_BYTES;

@@ -346,7 +346,7 @@ enum kl_rc kl_sharding_prepare_rebuild(struct kl_kv *store, const char *contact,
     const struct kl_commit commit = {.shard = KL_SHARD_META, .batch = kl_batch_new(store)};
     snprintf(record.contact, sizeof(record.contact), "%s", contact);
     kl__raft_group_put(commit.batch, 0, &(struct kl__raft_group){.state = KL__GROUP_ACTIVE});
-    kl_format_put(commit.batch, KL_FORMAT_BASELINE); /* a suspended leader cannot write this record */
+    kl_format_put(commit.batch, kl_format_previous()); /* a suspended leader cannot write this record */
     kl__recovery_record_put(commit.batch, &record);
     enum kl_rc rc = kl_commit_log_commit(log, &commit, 1, err);
     kl_batch_free(commit.batch);

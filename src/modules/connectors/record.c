@@ -10,7 +10,6 @@
  * The position is part of the definition, so that a backup has the position that matches its rows.
  *
  * Integers are little-endian, `v` is a varint, and `s` is a string with a varint length. */
-#include "base/format.h"
 #include "modules/connectors/internal.h"
 
 #include <stdio.h>
@@ -326,14 +325,9 @@ enum kl_rc kl_connector_commit_apply(
     /* The reason why an incoming connector stopped may quote a value, so only the definition stores it. */
     bool has_stopped = stored.direction != KL_CONNECTOR_OUTGOING && commit->state != KL_CONNECTOR_RUNNING;
     kl_buf_lstr(&record, kl_slice_str(has_stopped ? "" : status->error));
-    bool has_error_time = kl_format() >= KL_FORMAT_0_2;
-    if (stored.direction != KL_CONNECTOR_OUTGOING || has_error_time) {
-        kl_buf_varint(&record, status->lag);
-        kl_buf_varint(&record, (uint64_t)status->position_ms);
-    }
-    if (has_error_time) {
-        kl_buf_varint(&record, (uint64_t)status->error_us);
-    }
+    kl_buf_varint(&record, status->lag);
+    kl_buf_varint(&record, (uint64_t)status->position_ms);
+    kl_buf_varint(&record, (uint64_t)status->error_us);
     put_record(batch, KL_META_CONNECTOR_STATUS, stored.name, &record);
     return KL_OK;
 }

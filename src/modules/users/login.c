@@ -5,6 +5,7 @@
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
 #include "auth/directory.h"
+#include "base/format.h"
 #include "catalog/account_table.h"
 #include "catalog/bucket_tables.h"
 #include "catalog/channel_tables.h"
@@ -683,7 +684,9 @@ void kl__admins_changed(struct kl_engine *e) {
 
 bool kl_engine_needs_setup(struct kl_engine *e) { return kl_engine_is_ready(e) && e->modules->lacks_admin; }
 
-bool kl_engine_is_ready(struct kl_engine *e) { return kl__hashing_is_open(e->modules->hashing) && !kl__is_joining(e); }
+bool kl_engine_is_ready(struct kl_engine *e) {
+    return kl__hashing_is_open(e->modules->hashing) && !kl__is_joining(e) && !kl_format_is_outdated();
+}
 
 struct root_password {
     struct kl__hash_job job;

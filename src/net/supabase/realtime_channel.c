@@ -1,5 +1,4 @@
 /* Joins a Realtime channel, and subscribes to the changes of its bindings in the caller's session. */
-#include "base/format.h"
 #include "base/json.h"
 #include "net/supabase/realtime.h"
 
@@ -261,7 +260,6 @@ static enum kl_rc check_join(const struct kl_net__socket *s, struct kl_slice jso
     if (!ret->is_private && !s->base.ws.transport.loop->net->options.supabase.public_channels) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, KL_NET__PRIVATE_ONLY);
     }
-    KL_TRY(ret->is_private ? kl_format_require(KL_FORMAT_0_2, "a private channel", err) : KL_OK);
 
     uint32_t limit = kl_live_max_per_connection(s->base.ws.transport.loop->net->options.live);
     if (s->n_channels >= CHANNELS_MAX) {

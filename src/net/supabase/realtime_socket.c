@@ -6,7 +6,6 @@
  *
  * Some versions of supabase-js join with the publishable key, and send the user's token only after a successful
  * response. Unless that key has access, such a channel waits, and its join is repeated when the token arrives. */
-#include "base/format.h"
 #include "base/json.h"
 #include "net/core/routing.h"
 #include "net/supabase/realtime.h"
@@ -16,8 +15,6 @@
 /* Limits on the memory of channels that await their tokens, for which nobody pays. */
 #define EARLY_BYTES_MAX 16384
 #define WAITING_BYTES_MAX 65536 /* for all of a socket's configurations and early messages */
-
-#define ROUTED_REASON "another group serves the user's shard"
 
 static struct kl_net__socket *socket_of(struct kl_net__ws *ws) {
     return KL_CONTAINER_OF(ws, struct kl_net__socket, base.ws);
@@ -170,7 +167,7 @@ static bool admit_caller(struct kl_net__socket *s, const struct kl_net__caller *
 }
 
 /* Hands a connection without callers to the Raft group of its user. Returns false if this node serves it. */
-static bool route_to_group(struct kl_net__socket *s, const struct kl_phoenix_message *m, struct kl_slice join) {
+static bool route_to_group(struct kl_net__socket *s, struct kl_slice join) {
     static const struct kl_net__proxy_ops ops = {kl_net__ws_close, kl_net__ws_finish_event};
     struct kl_net__ws *ws = &s->base.ws;
     const struct kl_net_options *o = &ws->transport.loop->net->options;
@@ -181,19 +178,6 @@ static bool route_to_group(struct kl_net__socket *s, const struct kl_phoenix_mes
     uint16_t group = kl__group_of_user(o->engine, kl_net__login_user(ws->login));
     if (group == kl__own_group(o->engine)) {
         return false;
-    }
-
-    /* Version 0.1.0 would reject such joins with a second response, which clients ignore. They have their tokens now,
-     * so they can join again. */
-    if (kl_format() < KL_FORMAT_0_2) {
-        for (struct kl_net__channel *c = LIST_FIRST(&s->channels); c != NULL; c = LIST_NEXT(c, link)) {
-            kl_net__channel_fail(c, ROUTED_REASON);
-        }
-        free_ended(ws);
-        if (kl_json_has(m->payload, KL_S(KL_NET__CONFIRMED))) {
-            kl_net__socket_reject_join(s, m, ROUTED_REASON);
-            return true;
-        }
     }
 
     s->base.target = s->version == KL_PHOENIX_V1 ? "/realtime/v1/websocket" : "/realtime/v1/websocket?vsn=2.0.0";
@@ -247,7 +231,7 @@ static void authenticate(struct kl_net__socket *s, struct kl_net__channel *c, co
         free(caller.login);
     } else if (c != NULL) {
         kl_net__channel_set_caller(c, caller, token);
-    } else if (caller.login != NULL && route_to_group(s, &in->message, in->text)) {
+    } else if (caller.login != NULL && route_to_group(s, in->text)) {
         free(caller.login);
     } else {
         kl_net__channel_join(s, &in->message, caller, token);

@@ -1,5 +1,4 @@
 /* Binds the calls that test the policies of realtime.messages. See sql/exec/channel_call.h. */
-#include "base/format.h"
 #include "catalog/channel_tables.h"
 #include "sql/bind/binder.h"
 #include "sql/bind/supabase.h"
@@ -11,7 +10,6 @@ enum kl_rc kl_sql__bind_channel_call(struct kl_binder *b, struct kl_expr *e, str
         kl_err_hint(err, "Call it with SELECT, or with PERFORM in a trigger.");
         return KL_E_UNSUPPORTED;
     }
-    KL_TRY(kl_format_require(KL_FORMAT_0_2, "a private channel or a broadcast from SQL", err));
     struct kl_table *t = kl_cat_channel_messages(b->ctx->cat);
     if (t == NULL) {
         kl_fail(err, KL_E_UNSUPPORTED, "%s() requires the table realtime.messages", e->func->name);

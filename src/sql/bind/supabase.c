@@ -18,8 +18,7 @@ static const struct feature {
             " net.http_get net.http_post net.http_delete supabase_functions.http_request http http_get http_post "
             "http_put http_patch http_delete http_head http_header ",
             " http pg_net "}},
-    {"Supabase Realtime without the Supabase API",
-        "Set supabase.enabled and restart the server. A cluster that ran version 0.1 also needs CLUSTER UPGRADE.",
+    {"Supabase Realtime without the Supabase API", "Set supabase.enabled and restart the server.",
         {" realtime.messages ", "", ""}},
     {"a binary broadcast", "Encode the bytes as text, and use realtime.send().", {"", " realtime.send_binary ", ""}},
 };

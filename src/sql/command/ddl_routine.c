@@ -1,6 +1,5 @@
 /* Parses DO, and the statements that create, alter and drop functions and triggers. Only administrators may define
  * these objects, because their code runs inside the statements of other users. */
-#include "base/format.h"
 #include "catalog/sequence.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/bind/routine/moddatetime.h"
@@ -646,7 +645,6 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_alter_trigger(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_ALTER_TRIGGER));
-    KL_TRY(kl_format_require(KL_FORMAT_0_2, "ALTER TRIGGER", p->err));
     KL_TRY(take_name(p, &p->plan->routine->trigger.name));
     KL_TRY(take_trigger_table(p));
     KL_TRY(kl_sql__need(p, "rename"));

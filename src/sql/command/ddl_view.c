@@ -1,7 +1,6 @@
 /* Parses CREATE VIEW and DROP VIEW. A view is stored as the text of a SELECT. Its names are resolved each time it is
  * queried, and it runs with the privileges and rows of the querying user. The query is bound here to check that it is
  * currently valid. */
-#include "base/format.h"
 #include "sql/bind/search_path.h"
 #include "sql/bind/stored_text.h"
 #include "sql/command/check_roles.h"
@@ -159,7 +158,6 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
 
 enum kl_rc kl_sql__set_view_options(struct kl_parser *p, const struct kl_table *view) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
-    KL_TRY(kl_format_require(KL_FORMAT_0_2, "ALTER VIEW ... SET", p->err));
     KL_TRY(take_options(p));
     if (kl_sql__find_comment(kl_slice_str(view->view_sql), KL_PRIVATE_COMMENT) != NULL) {
         kl_fail(p->err, KL_E_UNSUPPORTED, "view %s was imported with its owner's rights", view->qualified.ptr);

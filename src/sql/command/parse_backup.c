@@ -9,7 +9,6 @@
  * ALTER ENCRYPTION SET KEYRING TO location [REPLACE].
  *
  * A location is either 'path' or STORAGE 'id' 'path'. A source is [SCHEDULE name IN] location. */
-#include "base/format.h"
 #include "sql/command/parse.h"
 #include "sql/plan/restore.h"
 
@@ -67,7 +66,6 @@ static enum kl_rc take_restore_time(struct kl_parser *p) {
 
 static enum kl_rc take_source(struct kl_parser *p) {
     if (kl_sql__take(p, "schedule")) {
-        KL_TRY(kl_format_require(KL_FORMAT_0_2, "FROM SCHEDULE", p->err));
         KL_TRY(kl_sql__take_name(p, &p->plan->source_schedule));
         KL_TRY(kl_name_check("backup schedule", p->plan->source_schedule, p->err));
         KL_TRY(kl_sql__need(p, "in"));
@@ -138,7 +136,6 @@ enum kl_rc kl_sql__parse_restore(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_show_backups(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_BACKUP, p->err));
-    KL_TRY(kl_format_require(KL_FORMAT_0_2, "SHOW BACKUPS", p->err));
     kl_sql__start_plan(p, KL_PLAN_SHOW_BACKUPS);
     KL_TRY(kl_sql__need(p, "in"));
     KL_TRY(kl_sql__take_backup_location(p));
@@ -147,7 +144,6 @@ enum kl_rc kl_sql__parse_show_backups(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_verify_backup(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_BACKUP, p->err));
-    KL_TRY(kl_format_require(KL_FORMAT_0_2, "VERIFY BACKUP", p->err));
     kl_sql__start_plan(p, KL_PLAN_VERIFY_BACKUP);
     KL_TRY(kl_sql__need(p, "from"));
     KL_TRY(take_source(p));

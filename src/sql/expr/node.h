@@ -317,7 +317,6 @@ enum kl_func_flag {
     KL_FUNC_LEAST = 1 << 17,         /* distinguishes LEAST from GREATEST */
     KL_FUNC_PADS = 1 << 18,          /* reads the trailing spaces of a CHAR(n) in its first argument */
     KL_FUNC_CHANNEL = 1 << 19,       /* tests the policies of realtime.messages; see exec/channel_call.h */
-    KL_FUNC_SINCE_0_2 = 1 << 20,     /* is unknown to version 0.1.0, which may have to run or evaluate its call */
 };
 /* Implements a function. No argument is NULL unless the function has KL_FUNC_CALLED_ON_NULL. On entry, *ret is a NULL
  * of the result type. */

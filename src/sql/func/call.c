@@ -3,7 +3,6 @@
  *
  * A function is strict unless it has KL_FUNC_CALLED_ON_NULL: all arguments are evaluated, and the result is NULL if any
  * argument is NULL. */
-#include "base/format.h"
 #include "sql/expr/catalog.h"
 #include "sql/expr/charged.h"
 #include "sql/expr/key.h"
@@ -439,9 +438,6 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
         known = true;
         if (!matches(f, args, n)) {
             continue;
-        }
-        if (f->flags & KL_FUNC_SINCE_0_2) {
-            KL_TRY(kl_format_require(KL_FORMAT_0_2, f->name, err));
         }
         if (f->params[0] == KL_SIG_VECTOR && n == 2) {
             struct kl_expr *pair[2] = {args[0], args[1]};

@@ -1,6 +1,5 @@
 /* Functions that identify the caller, under the names that Supabase policies use, and functions that read or change the
  * settings of the caller's session. */
-#include "base/format.h"
 #include "sql/expr/caller.h"
 #include "sql/func/family.h"
 #include "sql/func/host.h"
@@ -173,7 +172,6 @@ static enum kl_rc set_config(
         if (host == NULL || host->check_path == NULL) {
             return kl_fail(err, KL_E_UNSUPPORTED, "set_config() cannot change search_path in this statement");
         }
-        KL_TRY(kl_format_require(KL_FORMAT_0_2, "changing search_path in a function", err));
         KL_TRY(host->check_path(ev->routines, ev->session, is_local, &value, err));
     }
 

@@ -4,7 +4,6 @@
  * savepoints and includes cascades, so individual statements need no history logic. A workspace builds its entries in
  * the query pool, with provisional sequence numbers. Only the change records, which contain the commit time, are
  * written on the writer thread. */
-#include "base/format.h"
 #include "storage/history/internal.h"
 
 #include <stdlib.h>
@@ -358,7 +357,7 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
         return fail_out_of_memory(err);
     }
     const struct kl_change **firsts = recorded + max_changes, **sources = firsts + max_changes;
-    j->record.covers_cascades = kl_format() >= KL_FORMAT_0_2;
+    j->record.covers_cascades = true;
     for (size_t i = j->first; i < w->n_changes; i++) {
         if (needs_history(j, w->changes[i].table)) {
             recorded[n++] = &w->changes[i];

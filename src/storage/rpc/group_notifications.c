@@ -6,7 +6,7 @@
  * sent by a timer.
  *
  * A request can be repeated, or arrive after its timeout. Its name is therefore notify/GROUP/PROCESS/NUMBER, and the
- * receiver ignores a number that is not the highest from that process. Version 0.1.0 sends only notify/. */
+ * receiver ignores a number that is not the highest from that process. */
 #include "storage/rpc/group_notifications.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"

@@ -1,23 +1,22 @@
-// Tests a cluster that still has the format of version 0.1.0, and the features that CLUSTER UPGRADE enables in it.
+// Tests a cluster that still has the format of the previous release, and what CLUSTER UPGRADE enables in it.
 import assert from 'node:assert/strict';
-import { rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
-import { hold, replaceableFaults } from '../lib/faults.js';
 import { runJob } from '../lib/group_recovery.js';
 import { addGroup, type Sharded, startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { preload } from '../lib/preload.js';
 import { eventually, sleep } from '../lib/random.js';
-import { baselineFormat, makeStorageDir, makeTempDir, Server, serverBinary } from '../lib/server.js';
+import { makeStorageDir, makeTempDir, previousFormat, Server, serverBinary } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
-import { assertRepaired, createSuspectIndexes, indexStates, NEEDS_UPGRADE, newStatements } from '../lib/upgrade.js';
+import { NEEDS_UPGRADE, schemaChanges } from '../lib/upgrade.js';
 
 const LOGOUTS = 10;
 
 describe('a cluster of the previous format', { concurrency: false }, () => {
   const [blocker, backups] = [join(makeTempDir(), 'block'), makeStorageDir()];
-  const statements = ['SELECT switch()', ...newStatements(backups, 'public.news', 'keep')];
+  const statements = schemaChanges('public.news');
   /** The restores of data in the new format. */
   const restores = [`RESTORE TABLE public.notes FROM '${backups}/new'`, `RESTORE DATABASE FROM '${backups}/new'`];
   let cluster: Sharded, zero: Server, one: Server, root: Client;
@@ -25,20 +24,17 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     assert.equal((await runJob(client, sql)).status, 'completed', sql);
 
   before(async () => {
-    cluster = await startGroups([1], {}, baselineFormat);
+    cluster = await startGroups([1], {}, previousFormat);
     [zero] = cluster.groups[0];
+    root = zero.root();
+    await eventually(() =>
+      root.ok("CREATE SHARED TABLE news (id SERIAL PRIMARY KEY, n INT) WITH (ACCESS_LEVEL = 'PUBLIC')"),
+    );
     zero.binary = serverBinary;
     await zero.restart();
-    [one] = await addGroup(cluster, 1, {
-      env: { ...preload('slow_sync.c'), ...replaceableFaults, KL_BLOCK_SYNC: blocker },
-    });
+    [one] = await addGroup(cluster, 1, { env: { ...preload('slow_sync.c'), KL_BLOCK_SYNC: blocker } });
     root = zero.root();
-    await root.ok("CREATE SHARED TABLE news (id SERIAL PRIMARY KEY, n INT) WITH (ACCESS_LEVEL = 'PUBLIC')");
-    await root.all(`CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$;
-      CREATE TRIGGER keep BEFORE UPDATE ON news FOR EACH ROW EXECUTE FUNCTION keep();
-      CREATE FUNCTION switch() RETURNS void LANGUAGE plpgsql AS $$ BEGIN SET LOCAL search_path = public; END $$`);
     await zero.createUser('ann');
-    await createSuspectIndexes(zero, 1);
     await assertCompletes(root, `BACKUP DATABASE TO '${backups}/old'`);
 
     const single = await Server.start();
@@ -71,46 +67,39 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     return (await position()) - first;
   }
 
-  test('rejects the features that need the new format', async () => {
+  test('rejects schema changes and newer backups in every group', async () => {
     for (const sql of [...restores, ...statements]) {
-      await root.fail(sql, undefined, NEEDS_UPGRADE);
+      assert.match((await root.fail(sql, undefined, NEEDS_UPGRADE)).hint!, /run CLUSTER UPGRADE/);
     }
+    await one.root().fail(statements[0], undefined, NEEDS_UPGRADE);
   });
 
-  test('commits a logout before later rows, which an old follower would show to its token', async () => {
-    const commits = await commitsOfLogouts();
-    assert.ok(commits >= LOGOUTS, `${commits} commits`);
+  test('accepts writes, and changes of accounts, tokens and privileges', async () => {
+    const bob = await zero.createUser('bob');
+    await bob.ok("CREATE TOKEN 'helper'");
+    await root.ok('INSERT INTO news (n) VALUES (0)');
+    await root.ok('REVOKE SELECT ON news FROM PUBLIC, authenticated');
+    await bob.fail('SELECT n FROM public.news', 'PERMISSION_DENIED');
+    await root.ok('GRANT SELECT ON news TO authenticated');
+    assert.deepEqual(await bob.rows('SELECT n FROM public.news'), [[0]]);
+    await root.ok("DROP USER 'bob'");
   });
 
-  test('rebuilds partial and expression indexes in every group at CLUSTER UPGRADE', async () => {
-    const build = await hold([one], 'index.fill');
-    assert.match(await root.message('CLUSTER UPGRADE'), /upgraded from format 26 to 27.*being rebuilt/);
-    await build.reached();
-    assert.deepEqual(await indexStates(zero), ['lower,building', 'open,building', 'plain,ready', 'sole,ready']);
-    const owner = await zero.login('owner');
-    assert.deepEqual(await owner.rows('SELECT id FROM public.tasks WHERE n = 1 AND NOT done'), [[1]]);
-    await build.release();
-    await assertRepaired(zero);
+  test('writes backups in that format', async () => {
+    assert.equal(JSON.parse(readFileSync(`${backups}/old/backup.json`, 'utf8')).format, 27);
+    await assertCompletes(root, `VERIFY BACKUP FROM '${backups}/old'`);
   });
 
-  test('has those features after CLUSTER UPGRADE', async () => {
+  test('commits logouts together with later rows', async () => {
     const commits = await commitsOfLogouts();
     assert.ok(commits <= LOGOUTS / 2, `${commits} commits`);
-    await assertCompletes(root, restores[0]);
-    await assertCompletes(root, `VERIFY BACKUP FROM '${backups}/old'`);
-    for (const sql of statements.filter((text) => !/^(RESTORE|VERIFY)/.test(text))) {
-      await root.ok(sql);
-    }
   });
 
-  test('rebuilds those indexes when it restores a backup of the previous format', async () => {
-    await root.ok('DROP TABLE tasks');
-    const build = await hold([one], 'index.fill');
-    const restore = assertCompletes(root, `RESTORE TABLE public.tasks FROM '${backups}/old'`);
-    await build.reached();
-    await build.release();
-    await restore;
-    assert.doesNotMatch(String(await indexStates(zero)), /building/);
-    await assertRepaired(zero);
+  test('accepts the rejected statements after CLUSTER UPGRADE', async () => {
+    assert.match(await root.message('CLUSTER UPGRADE'), /upgraded from format 27 to 28/);
+    await assertCompletes(root, restores[0]);
+    for (const sql of statements) {
+      await root.all(sql);
+    }
   });
 });

@@ -121,8 +121,16 @@ export const fewDeletedKeys = { KALAMDB_MAX_DELETED: '2' };
 /** The environment of a test server that matches live queries on a separate thread, which lags behind the writer. */
 export const laggingMatcher = { KALAMDB_FAULT: 'matcher.lag:1+' };
 
-/** The options of a server that supports only the format of version 0.1.0, so that its cluster is not upgraded. */
-export const baselineFormat = { binary: join(build, 'tests/kalamdb-server-next'), env: { KL_NEWEST_FORMAT: '26' } };
+const withNewestFormat = (format: number) => ({
+  binary: join(build, 'tests/kalamdb-server-next'),
+  env: { KL_NEWEST_FORMAT: String(format) },
+});
+
+/** The options of a server that supports only the format of version 0.1.0, whose data must be migrated. */
+export const baselineFormat = withNewestFormat(26);
+
+/** The options of a server that supports no format after the previous release's, so that its cluster is not upgraded. */
+export const previousFormat = withNewestFormat(27);
 
 export function makeTempDir(parent = tmpdir()): string {
   const dir = mkdtempSync(join(parent, 'kalamdb-it-'));

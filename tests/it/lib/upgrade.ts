@@ -1,23 +1,20 @@
-// Helpers for upgrades from version 0.1.0: the statements that need CLUSTER UPGRADE, and the indexes that it rebuilds.
+// Helpers for upgrades: the statements that need CLUSTER UPGRADE, and the indexes that a migration rebuilds.
 import assert from 'node:assert/strict';
 import { shardOf } from './moves.js';
 import { eventually } from './random.js';
 import type { Server } from './server.js';
 
-export const NEEDS_UPGRADE = /needs CLUSTER UPGRADE, because the cluster still uses format 26/;
+export const NEEDS_UPGRADE = /needs CLUSTER UPGRADE, because the cluster still uses format 27/;
 
-/** Returns the statements that version 0.1.0 cannot run, for a directory of backups and an existing table. */
-export const newStatements = (backups: string, table: string, trigger: string) => [
-  `SHOW BACKUPS IN '${backups}'`,
-  `VERIFY BACKUP FROM '${backups}/old'`,
-  `RESTORE DATABASE FROM SCHEDULE nightly IN '${backups}' TO LATEST`,
-  `RESTORE TABLE ${table} FROM SCHEDULE nightly IN '${backups}' TO LATEST`,
-  `ALTER TRIGGER ${trigger} ON ${table} RENAME TO renamed`,
-  `DELETE FROM ${table} WHERE bit_count(int4send(0)) > 0`,
-  `ALTER TABLE ${table} ADD CHECK (get_bit(id::text::bytea, 0) >= 0)`,
-  `CREATE INDEX ON ${table} (int8send(id))`,
-  `CREATE VIEW patched AS SELECT overlay('ab'::bytea PLACING 'c' FROM 1) AS bytes`,
-  'DO $$ BEGIN SET LOCAL search_path = public; END $$',
+/** Returns statements that change the schema, some of which use an existing table. They succeed in this order. */
+export const schemaChanges = (table: string) => [
+  'CREATE NAMESPACE later',
+  'CREATE SHARED TABLE public.later (id INT PRIMARY KEY)',
+  `ALTER TABLE ${table} ADD COLUMN later INT`,
+  `CREATE VIEW public.later_ids AS SELECT id FROM ${table}`,
+  'CREATE TOPIC public.later_events',
+  'DO $$ BEGIN CREATE SEQUENCE public.later_numbers; END $$',
+  `BEGIN; COMMENT ON TABLE ${table} IS 'later'; COMMIT`,
 ];
 
 /** Creates the indexes that version 0.1.0 leaves incomplete if their row is in another group, and two correct ones. */

@@ -141,6 +141,9 @@ for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected
     assert.notDeepEqual(graphs, []);
     const nodes = await fixture.startNodes(dir, expected, { env: clock.env });
     killAfter(t, nodes);
+    if (expected.groups > 0) {
+      await eventually(() => nodes[0].root().ok('CLUSTER UPGRADE')); // some requests change the schema
+    }
     await assertProbes(nodes[0], expected, [...expected.localReads, ...expected.reads, ...expected.writes]);
 
     // The new segments must fit with the old ones.

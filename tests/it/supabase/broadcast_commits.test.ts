@@ -6,10 +6,10 @@ import { armRunning, replaceableFaults } from '../lib/faults.js';
 import { groupOf, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { Links } from '../lib/links.js';
-import { type Channel, chatConfig, createChat, createMember, enter, request } from '../lib/private_channels.js';
+import { type Channel, chatConfig, createChat, createMember, enter } from '../lib/private_channels.js';
 import { eventually, type Random, scaled, seeded, sleep } from '../lib/random.js';
 import { becomes } from '../lib/realtime.js';
-import { baselineFormat, Server, serverBinary } from '../lib/server.js';
+import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
@@ -208,22 +208,4 @@ test("a shard's move keeps the order of its rows' broadcasts", { tier: 'slow' },
   await moving;
   const length = Number(await writer.value('SELECT version FROM notes'));
   await becomes(() => [versionsOf(channel)[0], channel.errors()], [Array.from({ length }, (_, i) => i + 1), []]);
-});
-
-test('a cluster rejects private channels until it is upgraded', { tier: 'slow' }, async (t) => {
-  const nodes = (await startGroups([1], chatConfig, baselineFormat)).groups[0];
-  const [node] = nodes;
-  t.after(() => node.stop());
-  await findLeader(nodes);
-  const user = await node.createUser('ada');
-  assert.match((await request(node, user, 'room')).reply.response.reason, /CLUSTER UPGRADE/);
-  await node.root().fail(send(1), undefined, /CLUSTER UPGRADE/);
-
-  node.binary = serverBinary;
-  await node.restart();
-  await eventually(() => node.root().ok('CLUSTER UPGRADE'));
-  await createChat(node);
-  const channel = await enter(node, await createMember(node, 'room'), 'room');
-  await node.root().ok(send(1));
-  await becomes(channel.received, [1]);
 });

@@ -1,7 +1,7 @@
-// The team chat of the previous release: its schema, and members who remember what the servers have acknowledged.
+// The team chat of an earlier release: its schema, and members who remember what the servers have acknowledged.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { flushAll } from '../../it/lib/cold.js';
 import { canonical, Copy } from '../../it/lib/copy.js';
@@ -11,12 +11,20 @@ import { Client, isNetworkError, type Reply } from '../../it/lib/http.js';
 import { eventually, sleep } from '../../it/lib/random.js';
 import type { Server } from '../../it/lib/server.js';
 
-const previous = execFileSync(join(import.meta.dirname, '../../../scripts/build-previous.sh'), {
-  encoding: 'utf8',
-  stdio: ['ignore', 'pipe', 'inherit'],
-}).trim();
-export const previousBinary = join(previous, 'build/release/kalamdb-server');
-const migration = (name: string) => readFileSync(join(previous, 'examples/team-chat/migrations', name), 'utf8');
+/** Builds an earlier release if necessary, and returns its server and the schema of its team chat. */
+export function buildRelease(name: 'previous' | 'baseline') {
+  const dir = execFileSync(join(import.meta.dirname, '../../../scripts/build-previous.sh'), [name], {
+    encoding: 'utf8',
+    stdio: ['ignore', 'pipe', 'inherit'],
+  }).trim();
+  const migrations = join(dir, 'examples/team-chat/migrations');
+  return {
+    binary: join(dir, 'build/release/kalamdb-server'),
+    migrations: readdirSync(migrations)
+      .sort()
+      .map((file) => readFileSync(join(migrations, file), 'utf8')),
+  };
+}
 
 const MEMBERS = ['ada', 'ben', 'cem', 'dan'];
 const PATIENCE_MS = 60_000;
@@ -60,11 +68,12 @@ export class Chat {
   constructor(public nodes: Server[]) {}
 
   /** Creates the schema, the accounts and a room, whose older messages are archived. */
-  async create(): Promise<void> {
+  async create(migrations: string[]): Promise<void> {
     const [node] = this.nodes;
     const root = node.root();
-    await root.all(migration('0001_start.sql'));
-    await root.all(migration('allowed.sql'));
+    for (const sql of migrations) {
+      await root.all(sql);
+    }
     await root.ok("ALTER TABLE team.messages SET (USER_WRITES = '100000 per minute')");
     this.outsider = await node.createUser('eve');
     this.loggedOut = await node.login('eve');

@@ -92,7 +92,7 @@ static enum kl_rc add_counters(void *ctx, uint16_t group, struct kl_slice result
     run->partitions += kl_read_le64(&r);
     run->rows += kl_read_le64(&r);
     run->lost_versions += kl_read_le64(&r);
-    run->lost_files += r.ptr != r.end ? kl_read_le64(&r) : 0; /* sent from format 27 on */
+    run->lost_files += r.ptr != r.end ? kl_read_le64(&r) : 0; /* a stored receipt of format 26 lacks it */
     return kl__check_read(&r, err);
 }
 

@@ -3,7 +3,6 @@
  * again, and the last phase continues after this group's completion markers. */
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/restore/groups.h"
-#include "base/format.h"
 #include "storage/archive/archive.h"
 #include "storage/rpc/peer_requests.h"
 
@@ -166,9 +165,7 @@ static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
     kl_buf_le64(&t->result, w.run.partitions);
     kl_buf_le64(&t->result, w.run.rows);
     kl_buf_le64(&t->result, w.run.lost_versions);
-    if (kl_format() >= KL_FORMAT_0_2) {
-        kl_buf_le64(&t->result, w.run.lost_files);
-    }
+    kl_buf_le64(&t->result, w.run.lost_files);
     kl__restore_deinit(&w.run);
     kl_map_deinit(&w.tables);
     return rc;

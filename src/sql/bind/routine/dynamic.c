@@ -1,6 +1,5 @@
 /* Restricts the statements of routines, and completes their SQL at run time. See dynamic.h. */
 #include "sql/bind/routine/dynamic.h"
-#include "base/format.h"
 #include "sql/bind/routine/compiler.h"
 #include "sql/func/routine_settings.h"
 #include "sql/settings/settings.h"
@@ -73,7 +72,6 @@ static enum kl_rc prepare_notify(struct kl_compiler *c, struct kl_instruction *i
 
 /* Replaces SET or RESET of search_path with a call of set_config(). */
 static enum kl_rc prepare_path(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__VariableSetStmt *s) {
-    KL_TRY(kl_format_require(KL_FORMAT_0_2, "SET search_path in PL/pgSQL", c->err));
     kl_auto_buf path = {0};
     for (size_t i = 0; i < s->n_args; i++) {
         const char *schema = kl_pg__text_const(s->args[i]);
