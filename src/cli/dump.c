@@ -345,6 +345,58 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Fails if the dump would omit stored files, unless an option accepts that. */
+static enum kl_rc reject_files(struct kl_dump *d, struct kl_err *err) {
+    size_t i;
+    json_t *step;
+    KL_DUMP_EACH_ROW(&d->steps, i, step) {
+        if (d->cli->options.copy.without_files || strcmp(kl_dump__text(&d->steps, step, "kind"), "files") != 0 ||
+            !kl_dump__includes_step(d, step)) {
+            continue;
+        }
+        kl_autofree char *table = kl_dump__step_name(d, step);
+        bool has_files;
+        KL_TRY(kl_copy__table_has_files(d->cli, table, &has_files, err));
+        if (has_files) {
+            kl_fail(err, KL_E_EXEC, "the dump would omit the stored files of table %s", table);
+            kl_err_hint(
+                err, "Use BACKUP DATABASE to include them, or add --without-files to dump only their references.");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
+/* Fails if the dump would omit the rows of an account that the caller cannot read, unless an option accepts that. */
+static enum kl_rc reject_system_rows(struct kl_dump *d, struct kl_err *err) {
+    size_t i;
+    json_t *user;
+    KL_DUMP_EACH_ROW(&d->users, i, user) {
+        if (d->cli->options.copy.without_system_rows || kl_dump__flag(&d->users, user, "is_readable")) {
+            continue;
+        }
+        const char *id = kl_dump__text(&d->users, user, "user_id");
+        kl_auto_buf from = {0};
+        kl_buf_puts(&from, "system.user_stats WHERE rows > 0 AND user_id = ");
+        kl_text_to_sql(kl_slice_str(id), &from);
+        if (d->only_namespace != NULL) {
+            kl_buf_puts(&from, " AND lower(namespace_id) = lower(");
+            kl_text_to_sql(kl_slice_str(d->only_namespace), &from);
+            kl_buf_putc(&from, ')');
+        }
+        kl_buf_putc(&from, '\0');
+
+        long long n;
+        KL_TRY(count_rows(d, from.data, &n, err));
+        if (n > 0) {
+            kl_fail(err, KL_E_EXEC, "the dump would omit the rows of \"%s\", which only the role system can read", id);
+            kl_err_hint(err, "Run the command as root, or add --without-system-rows.");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
 /* Fails if a table was altered, replaced or dropped after the steps were read, because the copied rows may then be
  * incomplete, or may not fit the dumped definition. With `rejects_new`, also fails if a table was created. */
 static enum kl_rc check_unchanged(struct kl_dump *d, bool rejects_new, struct kl_err *err) {
@@ -420,6 +472,8 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     KL_TRY(load(d, err));
     KL_TRY(wait_for_moves(d, err));
     KL_TRY(take_snapshots(d, err));
+    KL_TRY(reject_files(d, err));
+    KL_TRY(reject_system_rows(d, err));
     KL_TRY(report_omissions(d, err));
     if (d->only_namespace != NULL) {
         report_references(d);

@@ -41,7 +41,10 @@ struct kl_copy_options {
     const char *owner;     /* user whose rows are copied; NULL for the current user */
     const char *resume;    /* id of the interrupted import to resume, or NULL */
     bool no_header, skip_existing, yes;
-    bool postgres; /* true to write the dump for PostgreSQL */
+    bool all_users;                          /* true to export the rows of all users */
+    bool without_files, without_system_rows; /* the omissions that an export or a dump accepts */
+    bool is_command;                         /* the options come from \copy or COPY, not from the command line */
+    bool postgres;                           /* true to write the dump for PostgreSQL */
     /* Rows embedded in a script, starting at `line`. If ptr is not NULL, they are read instead of the file. */
     struct kl_slice data;
     uint64_t line;

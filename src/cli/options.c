@@ -116,10 +116,15 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "\n"
                              "kalam export: write a table or a query result to a file; - is standard output\n"
                              "  Accepts --format, --as, --delimiter, --null and --no-header, like import.\n"
+                             "      --all-users        export the rows of all users, with the column _user\n"
+                             "      --without-files    accept that the contents of stored files are omitted\n"
                              "\n"
                              "kalam dump: write users, tables, rows, views and topics as an SQL script\n"
                              "  -o, --output FILE      write to FILE instead of standard output\n"
                              "      --postgres         write a script for PostgreSQL, to be run with psql\n"
+                             "      --without-files    accept that the contents of stored files are omitted\n"
+                             "      --without-system-rows\n"
+                             "                         accept that a dba cannot read root's private rows\n"
                              "\n"
                              "kalam types: generate type definitions for tables and queries\n"
                              "      --format FORMAT    ts, python or json-schema (default ts)\n"
@@ -197,6 +202,9 @@ enum {
     OPT_ENCODING,
     OPT_NULL,
     OPT_NO_HEADER,
+    OPT_ALL_USERS,
+    OPT_WITHOUT_FILES,
+    OPT_WITHOUT_SYSTEM_ROWS,
     OPT_FOR,
     OPT_SCOPE,
     OPT_EXPIRES,
@@ -255,6 +263,9 @@ static const struct option long_options[] = {
     {"encoding", required_argument, NULL, OPT_ENCODING},
     {"null", required_argument, NULL, OPT_NULL},
     {"no-header", no_argument, NULL, OPT_NO_HEADER},
+    {"all-users", no_argument, NULL, OPT_ALL_USERS},
+    {"without-files", no_argument, NULL, OPT_WITHOUT_FILES},
+    {"without-system-rows", no_argument, NULL, OPT_WITHOUT_SYSTEM_ROWS},
     {"for", required_argument, NULL, OPT_FOR},
     {"scope", required_argument, NULL, OPT_SCOPE},
     {"expires", required_argument, NULL, OPT_EXPIRES},
@@ -434,6 +445,15 @@ static enum kl_rc apply_copy_option(struct kl_copy_options *c, int which, struct
         return KL_OK;
     case OPT_NULL:
         c->null_text = optarg;
+        return KL_OK;
+    case OPT_ALL_USERS:
+        c->all_users = true;
+        return KL_OK;
+    case OPT_WITHOUT_FILES:
+        c->without_files = true;
+        return KL_OK;
+    case OPT_WITHOUT_SYSTEM_ROWS:
+        c->without_system_rows = true;
         return KL_OK;
     case OPT_NO_HEADER:
         c->no_header = true;
@@ -671,6 +691,12 @@ static enum kl_rc check_conflicts(const struct kl_cli_options *o, struct kl_err 
         text = "--query-namespace requires kalam types --queries";
     } else if (o->copy.postgres && o->copy.mode != KL_COPY_DUMP) {
         text = "--postgres is an option of kalam dump";
+    } else if (o->copy.without_system_rows && o->copy.mode != KL_COPY_DUMP) {
+        text = "--without-system-rows is an option of kalam dump";
+    } else if (o->copy.without_files && o->copy.mode != KL_COPY_DUMP && o->copy.mode != KL_COPY_EXPORT) {
+        text = "--without-files is an option of kalam export and dump";
+    } else if (o->copy.all_users && o->copy.mode != KL_COPY_EXPORT) {
+        text = "--all-users is an option of kalam export";
     } else if (t->wanted && t->format != KL_TYPES_TS && t->n_queries > 0) {
         text = "--queries requires --format ts";
     } else if (t->format == KL_TYPES_PYTHON && t->bigint) {

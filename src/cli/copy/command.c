@@ -74,12 +74,12 @@ static size_t find_direction(struct kl_slice text, enum kl_copy_mode *ret) {
 
 /* Option values parsed from the command. The struct owns the strings, which kl_copy_options borrows. */
 struct parsed_args {
-    char *table, *file, *null_text, *encoding;
+    char *table, *file, *null_text, *encoding, *owner;
     bool csv, header;
 };
 
-/* Applies the option `name`, and consumes its value from *rest. CSV has no value, and the value of HEADER is
- * optional. */
+/* Applies the option `name`, and consumes its value from *rest. CSV, ALL_USERS and WITHOUT_FILES have no
+ * value, and the value of HEADER is optional. */
 static enum kl_rc parse_option(
     struct kl_copy_options *o, struct parsed_args *t, const char *name, struct kl_slice *rest, struct kl_err *err) {
     bool quoted;
@@ -92,6 +92,14 @@ static enum kl_rc parse_option(
     if (strcasecmp(name, "csv") == 0) {
         t->csv = o->has_format = true;
         o->format = KL_COPY_CSV;
+        return KL_OK;
+    }
+    if (strcasecmp(name, "all_users") == 0 && o->mode == KL_COPY_EXPORT) {
+        o->all_users = true;
+        return KL_OK;
+    }
+    if (strcasecmp(name, "without_files") == 0 && o->mode == KL_COPY_EXPORT) {
+        o->without_files = true;
         return KL_OK;
     }
     if (strcasecmp(name, "header") == 0) {
@@ -112,6 +120,10 @@ static enum kl_rc parse_option(
     }
     if (strcasecmp(name, "null") == 0 && quoted && t->null_text == NULL) {
         o->null_text = t->null_text = kl_xstrdup(value);
+        return KL_OK;
+    }
+    if (strcasecmp(name, "user") == 0 && quoted && t->owner == NULL) {
+        o->owner = t->owner = kl_xstrdup(value);
         return KL_OK;
     }
     if (strcasecmp(name, "encoding") == 0 && o->mode == KL_COPY_IMPORT && t->encoding == NULL) {
@@ -161,6 +173,7 @@ static enum kl_rc parse(struct kl_slice line, struct kl_copy_options *o, struct 
     if (!quoted && (strcasecmp(t->file, "stdin") == 0 || strcasecmp(t->file, "stdout") == 0)) {
         snprintf(t->file, 2, "-");
     }
+    o->is_command = true;
     o->table = t->table;
     o->file = t->file;
     return parse_options(o, t, rest, err);
@@ -182,6 +195,7 @@ static bool run(struct kl_cli *cli, struct kl_slice line, struct kl_copy_options
     free(t.file);
     free(t.null_text);
     free(t.encoding);
+    free(t.owner);
     return ok;
 }
 

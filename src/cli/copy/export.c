@@ -18,6 +18,7 @@ struct export {
     struct kl_buf out;
     struct kl_arena arena;
     int64_t drawn_ms;
+    bool is_admin;
     bool has_warned;               /* about the JSON value null */
     bool has_warned_about_content; /* of files and documents */
 };
@@ -35,7 +36,8 @@ static void draw_progress(struct export *x) {
 static void warn_about_content(struct export *x, const json_t *row) {
     for (size_t i = 0; !x->has_warned_about_content && i < x->pages.columns.n; i++) {
         const struct kl_copy_column *c = &x->pages.columns.all[i];
-        if (kl_type_is_reference(c->type.id) && !json_is_null(json_array_get(row, i))) {
+        bool is_accepted = c->type.id == KL_T_FILE && x->options->without_files;
+        if (kl_type_is_reference(c->type.id) && !is_accepted && !json_is_null(json_array_get(row, i))) {
             fprintf(stderr, "%sWarning: the export omits the content of files and documents, as in column \"%s\".\n",
                 isatty(STDERR_FILENO) ? "\r\x1b[K" : "", c->name);
             x->has_warned_about_content = true;
@@ -43,11 +45,26 @@ static void warn_about_content(struct export *x, const json_t *row) {
     }
 }
 
+/* Fails if a row of an administrator's export references a stored file, unless an option accepts its omission. */
+static enum kl_rc reject_files(const struct export *x, const json_t *row, struct kl_err *err) {
+    for (size_t i = 0; x->is_admin && !x->options->without_files && i < x->pages.columns.n; i++) {
+        const struct kl_copy_column *c = &x->pages.columns.all[i];
+        if (kl_copy__is_stored_file(json_array_get(row, i), c->type)) {
+            kl_fail(err, KL_E_EXEC, "the export would omit the stored files of column \"%s\"", c->name);
+            kl_err_hint(err, "Use BACKUP DATABASE to include them, or add %s to export only their references.",
+                x->options->is_command ? "WITHOUT_FILES" : "--without-files");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
 static enum kl_rc next_row(struct export *x, const json_t **ret, struct kl_err *err) {
     if (x->pages.n_rows % 1024 == 0) {
         draw_progress(x);
     }
     KL_TRY(kl_copy__next_row(&x->pages, ret, err));
+    KL_TRY(reject_files(x, *ret, err));
     warn_about_content(x, *ret);
     return KL_OK;
 }
@@ -76,6 +93,41 @@ static enum kl_rc open_rows(struct export *x, struct kl_err *err) {
     }
     p->where = kl_slice_from(p->where, p->where.len > 0 ? sizeof("where") - 1 : 0);
     return kl_copy__open_table(p, err);
+}
+
+/* Fails if an administrator's export omits the rows of other users, and no option says whose rows are meant. */
+static enum kl_rc reject_other_users(const struct export *x, struct kl_err *err) {
+    const struct kl_copy_pages *p = &x->pages;
+    if (!x->is_admin || p->owner != NULL || p->all_users || starts_with_word(p->query, "show")) {
+        return KL_OK;
+    }
+    const struct kl_slice where = p->where.len > 0 ? p->where : KL_S("TRUE");
+    kl_autofree char *table = NULL;
+    kl_autofree char *all = kl_xprintf("SELECT * FROM %.*s WHERE (%.*s\n)", KL_FMT(p->table), KL_FMT(where));
+    KL_TRY(kl_copy__find_other_users(p->cli, p->query.len > 0 ? p->query : kl_slice_str(all), &table, err));
+    if (table == NULL) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_EXEC, "the export would omit the rows that other users have in USER table %s", table);
+    kl_err_hint(err, "Add %s for the rows of all users, or %s for those of one user, who may be you.",
+        x->options->is_command ? "ALL_USERS" : "--all-users", x->options->is_command ? "USER 'name'" : "--as NAME");
+    return KL_E_EXEC;
+}
+
+/* Checks the options, and opens the cursor. */
+static enum kl_rc begin(struct export *x, struct kl_err *err) {
+    const struct kl_copy_options *o = x->options;
+    if (o->format == KL_COPY_PARQUET && strcmp(o->file, "-") == 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "a Parquet file cannot be written to standard output");
+    }
+    if (o->all_users && o->owner != NULL) {
+        kl_fail(err, KL_E_INVALID_INPUT, "an export cannot select both all users and one user");
+        kl_err_hint(err, "Remove one of the two options.");
+        return KL_E_INVALID_INPUT;
+    }
+    KL_TRY(kl_copy__is_admin(x->pages.cli, &x->is_admin, err));
+    KL_TRY(open_rows(x, err));
+    return reject_other_users(x, err);
 }
 
 /* ---- text formats ---- */
@@ -306,14 +358,13 @@ static enum kl_rc write_file(struct export *x, struct kl_err *err) {
 }
 
 bool kl_cli__export(struct kl_cli *cli, const struct kl_copy_options *o) {
-    struct export x = {.options = o, .pages = {.cli = cli, .owner = o->owner}};
+    struct export x = {
+        .options = o, .pages = {.cli = cli, .owner = o->owner, .all_users = o->all_users, .adds_user = o->all_users}};
     struct kl_err err = {0};
     kl_arena_init(&x.arena, 4 * KL_COPY_ROW_MAX);
     kl_buf_init(&x.out, (size_t)1 << 30);
 
-    enum kl_rc rc = o->format == KL_COPY_PARQUET && strcmp(o->file, "-") == 0
-                        ? kl_fail(&err, KL_E_INVALID_INPUT, "a Parquet file cannot be written to standard output")
-                        : open_rows(&x, &err);
+    enum kl_rc rc = begin(&x, &err);
     if (rc == KL_OK) {
         rc = write_file(&x, &err);
     }

@@ -81,6 +81,7 @@ struct kl_copy_pages {
     struct kl_cli *cli;
     const char *owner;
     bool all_users;    /* reads the pages with EXECUTE AS ALL USERS; `where` must then select one user */
+    bool adds_user;    /* with all_users, pages through the rows of all users instead, and returns _user as a column */
     bool accepts_text; /* a row that exceeds the limit of a response is returned with its long values as strings */
     struct kl_slice query;
     struct kl_slice table, where;   /* `where` is the filter condition, or empty */
@@ -105,6 +106,17 @@ enum kl_rc kl_copy__open_query(struct kl_copy_pages *p, struct kl_err *err);
 enum kl_rc kl_copy__next_row(struct kl_copy_pages *p, const json_t **ret, struct kl_err *err);
 /* Frees the cursor's resources. It is safe to call this after a failed open. */
 void kl_copy__close_pages(struct kl_copy_pages *p);
+
+/* ---- data that an administrator's export would omit (omissions.c) ---- */
+/* Sets *ret to true if the caller has the role dba or system. */
+enum kl_rc kl_copy__is_admin(struct kl_cli *cli, bool *ret, struct kl_err *err);
+/* Sets *ret to the name of a USER table that the query reads only for the caller, although other users have rows in it,
+ * or to NULL. The caller must be an administrator, and frees *ret. */
+enum kl_rc kl_copy__find_other_users(struct kl_cli *cli, struct kl_slice query, char **ret, struct kl_err *err);
+/* Sets *ret to true if any user has a row in the table that references a stored file. */
+enum kl_rc kl_copy__table_has_files(struct kl_cli *cli, const char *table, bool *ret, struct kl_err *err);
+/* Returns true if a cell references a stored file, rather than one that an earlier dump has detached. */
+bool kl_copy__is_stored_file(const json_t *cell, struct kl_type type);
 
 /* Returns the narrowest type that can hold both the values seen so far and this cell (guess.c). If
  * `quoted_is_text` is set, a quoted value such as "12" is never a number, as in JSON. Performs no I/O. */

@@ -194,6 +194,24 @@ enum kl_rc kl_copy__next_row(struct kl_copy_pages *p, const json_t **ret, struct
     return KL_OK;
 }
 
+/* Adds the column _user to `all` if the table has it in a query over all users, and makes it the first key. */
+static enum kl_rc add_user_column(struct kl_copy_pages *p, struct kl_copy_columns *all, struct kl_err *err) {
+    kl_autofree char *sql = kl_xprintf("SELECT * FROM %.*s LIMIT 0", KL_FMT(p->table));
+    KL_TRY(run_query(p, kl_slice_str(sql), &p->page, err));
+    KL_TRY(p->page.failed ? page_error(p, err) : KL_OK);
+
+    struct kl_copy_columns theirs = {0};
+    kl_copy__add_schema(&theirs, json_object_get(json_array_get(p->page.results, 0), "schema"));
+    if (theirs.n > all->n) {
+        kl_copy_add_column(all, KL_S("_user"), KL_TYPE(TEXT), true);
+        if (all->versioned) {
+            kl_copy_add_column(&p->keys, KL_S("_user"), KL_TYPE(TEXT), true);
+        }
+    }
+    kl_copy_columns_free(&theirs);
+    return KL_OK;
+}
+
 enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
     struct kl_copy_columns all = {0};
     /* A dump, which has a snapshot, opens each table once per user, and never opens a STREAM table. */
@@ -203,6 +221,10 @@ enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
     if (rc == KL_OK && !found) {
         rc = kl_fail(err, KL_E_NOT_FOUND, "table \"%.*s\" does not exist", KL_FMT(p->table));
     }
+    if (rc == KL_OK && p->adds_user) {
+        rc = add_user_column(p, &all, err);
+    }
+    const size_t n_owner_keys = p->keys.n;
     for (size_t i = 0; i < all.n; i++) {
         if (all.all[i].key && !in_memory) {
             kl_copy_add_column(&p->keys, kl_slice_str(all.all[i].name), all.all[i].type, true);
@@ -212,7 +234,7 @@ enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
         size_t at = kl_copy_find_column(&all, kl_slice_str(p->columns.all[i].name), i);
         p->columns.all[i].type = at != SIZE_MAX ? all.all[at].type : KL_TYPE(NULL);
     }
-    if (p->keys.n == 0 && all.versioned) {
+    if (p->keys.n == n_owner_keys && all.versioned) {
         kl_copy_add_column(&p->keys, KL_S("_seq"), KL_TYPE(BIGINT), true);
     }
     if (p->columns.n == 0) {

@@ -16,7 +16,7 @@ const kalam = (server: Server, ...args: string[]) =>
  */
 export async function copyByDump(from: Server, to: Server, users: string[]): Promise<string> {
   const script = join(from.dir, 'all.sql');
-  const { stderr } = await kalam(from, 'dump', '-o', script);
+  const { stderr } = await kalam(from, 'dump', '--without-files', '-o', script);
   await kalam(to, '-f', script);
   for (const user of users) {
     await to.root().ok(`ALTER USER '${user}' SET PASSWORD '${PASSWORD}'`);

@@ -312,7 +312,7 @@ test('a dump loads into a new server that has created the tables', { singleGroup
     });
   const target = await Server.start({ config: supabaseConfig });
   const script = join(target.dir, 'dump.sql');
-  writeFileSync(script, kalam(server, 'dump'));
+  writeFileSync(script, kalam(server, 'dump', '--without-files'));
   kalam(target, '--file', script);
   assert.throws(() => kalam(target, '--file', script));
 
