@@ -36,6 +36,28 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
   const problems = async (namespace: string) =>
     (await root.rows(`SELECT subject FROM system.problems WHERE subject LIKE '${namespace}.%' ORDER BY 1`)).flat();
 
+  test('lists a table whose column defaults to the user as kept, until it declares its owner', async () => {
+    const { ann } = await setUp(
+      'undeclared',
+      `CREATE TABLE messages (sender TEXT DEFAULT CURRENT_USER(), editor TEXT DEFAULT CURRENT_USER());
+       CREATE TABLE votes (voter UUID DEFAULT auth.uid());
+       CREATE TABLE unused (voter UUID DEFAULT auth.uid());
+       CREATE TABLE likes (fan UUID DEFAULT auth.uid() REFERENCES auth.users ON DELETE CASCADE);
+       INSERT INTO messages VALUES (ANN::TEXT, ANN::TEXT), (BEN::TEXT, BEN::TEXT);
+       INSERT INTO votes VALUES (ANN), (ANN); INSERT INTO unused VALUES (BEN); INSERT INTO likes VALUES (ANN)`,
+    );
+    assert.deepEqual((await preview(root, ann))['undeclared.votes'], [0, 0, 2]);
+    const { kept } = await erase(root, ann);
+    assert.deepEqual(kept.map((k) => `${k.table} ${k.rows}`).sort(), ['undeclared.messages 1', 'undeclared.votes 2']);
+    assert.match(kept[0].reason, /OWNER_COLUMN/);
+    assert.equal(await root.value('SELECT count(*)::INT FROM undeclared.votes'), 2);
+
+    await root.all(`ALTER TABLE undeclared.messages SET (OWNER_COLUMN = 'sender');
+      ALTER TABLE undeclared.votes SET (OWNER_COLUMN = 'voter', ON_ERASE = 'KEEP')`);
+    assert.deepEqual((await erase(root, ann)).kept, []);
+    assert.deepEqual(await root.rows('SELECT sender FROM undeclared.messages'), [[ben]]);
+  });
+
   describe('with restores', { concurrency: false }, () => {
     test('keeps the rows of others if a key blocks it, also after a restore, and can be repeated', async () => {
       const { ann } = await setUp(

@@ -1,5 +1,6 @@
 /* Counts what an erasure has done to each table, for its receipt and for EXPLAIN DROP USER. See shared.h. */
 #include "base/json.h"
+#include "catalog/domain.h"
 #include "catalog/sequence.h"
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/erasure/notes.h"
@@ -144,6 +145,80 @@ enum kl_rc kl__count_kept(struct kl__shared_erasure *x, struct kl__ownership *o,
             memset(counted_seqs, 0, x->n_users * sizeof(*counted_seqs));
             KL_TRY(kl__each_shared_row(o, t, count_kept_row, &k, err));
         }
+    }
+    return KL_OK;
+}
+
+/* ---- rows without a declared owner ---- */
+
+/* Returns true if the column's default may be the id of the user who inserts the row. Any expression may, because it
+ * can call a function, except those that generate ids. */
+static bool may_default_to_user(const struct kl_column *c) {
+    static const char *const generators[] = {"gen_random_uuid", "uuid_generate", "uuidv"};
+    const struct kl_slice sql = kl_column_default_sql(c);
+    for (size_t i = 0; sql.len > 0 && i < KL_LEN(generators); i++) {
+        if (memmem(sql.ptr, sql.len, generators[i], strlen(generators[i])) != NULL) {
+            return false;
+        }
+    }
+    bool fits_id = c->type.id == KL_T_TEXT || c->type.id == KL_T_UUID;
+    return fits_id && (sql.len > 0 || c->def.kind == KL_DEFAULT_CURRENT_USER);
+}
+
+/* Returns true if a foreign key makes the column name an account, so that the erasure follows the key's action. */
+static bool references_account(const struct kl__links *links, size_t col) {
+    for (const struct kl__link *link = links->all; link < links->all + links->n; link++) {
+        if (link->holds_id && link->cols[0] == col) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct undeclared {
+    struct keeping keeping;
+    struct kl__link *columns;
+    size_t n_columns;
+};
+
+/* Counts a live row for each user whom one of the columns names, unless it was counted as an owned row. */
+static enum kl_rc count_undeclared_row(
+    void *ctx, struct kl_table *t, const struct kl_row_view *row, struct kl_err *err) {
+    const struct undeclared *x = ctx;
+    const struct keeping *k = &x->keeping;
+    for (const struct kl__link *link = x->columns; link < x->columns + x->n_columns; link++) {
+        int user = kl__link_user(k->ownership, t, link, row);
+        if (user < 0 || k->counted_seqs[user] == row->head.seq) {
+            continue;
+        }
+        k->counted_seqs[user] = row->head.seq;
+        const struct kl__row_id id = kl__row_id_of(t->id, t, row);
+        struct kl__table_effect *effect = kl__effect_on(&k->erasure->users[user], t->id);
+        effect->kept += kl_map_get(&k->erasure->kept_rows, kl_slice(&id, sizeof(id))) == NULL;
+        if (effect->reason[0] == '\0') {
+            snprintf(effect->reason, sizeof(effect->reason),
+                "column %s defaults to the user, but the table has no OWNER_COLUMN; set one with ALTER TABLE",
+                t->cols[link->cols[0]].name);
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__count_undeclared(struct kl__shared_erasure *x, struct kl__ownership *o, struct kl_err *err) {
+    for (size_t i = 0; i < kl_cat_n_tables(o->cat); i++) {
+        struct kl_table *t = kl_cat_table_at(o->cat, i);
+        if (t->type != KL_TABLE_SHARED || t->options.owner_column != 0 || !kl__erasure_covers(x, t->id)) {
+            continue;
+        }
+        kl_autofree int64_t *counted_seqs = kl_xcalloc(x->n_users, sizeof(*counted_seqs));
+        kl_autofree struct kl__link *columns = kl_xcalloc(t->n_cols + 1, sizeof(*columns));
+        struct undeclared u = {{x, o, counted_seqs}, columns, 0};
+        for (size_t col = 0; col < t->n_cols; col++) {
+            if (may_default_to_user(&t->cols[col]) && !references_account(kl__links_of(o, t), col)) {
+                columns[u.n_columns++] = (struct kl__link){.n_cols = 1, .cols = {(uint16_t)col}, .holds_id = true};
+            }
+        }
+        KL_TRY(u.n_columns > 0 ? kl__each_shared_row(o, t, count_undeclared_row, &u, err) : KL_OK);
     }
     return KL_OK;
 }
