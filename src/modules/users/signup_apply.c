@@ -151,7 +151,8 @@ static enum kl_rc apply_email(struct kl__signup *x, struct kl__writer *w, struct
 /* Sets t->user to the account that an email confirmation completes. An existing anonymous account is used only if the
  * caller proves that it signed up from that account, by presenting the account's access token or repeating the sign-up
  * password. Otherwise an attacker could sign up with a victim's address from an anonymous account, and still have a
- * session in that account after the victim confirms. */
+ * session in that account after the victim confirms. Without that proof, a native confirmation fails, because a new
+ * account would take the address and leave the anonymous account's rows unreachable. */
 static enum kl_rc find_signup(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_mail_token *t) {
     if (t->user_exists && (x->repeats_password || kl_slice_eq(t->user, x->op->user))) {
@@ -169,6 +170,15 @@ static enum kl_rc find_signup(
         if (rc != KL_E_NOT_FOUND) {
             return rc;
         }
+    }
+    if (t->user_exists && x->op->kind == KL_SIGNUP_CONFIRM) {
+        enum kl_rc rc = find_anonymous(x, w, s, t, &(struct kl_user){0});
+        if (rc == KL_OK) {
+            return kl__signup_reject(x, KL_E_PERMISSION_DENIED, "wrong_device",
+                "this sign-up was started as a guest; open the link on the device where you signed up, or sign up "
+                "again here for a new, empty account");
+        }
+        KL_TRY(kl_ignore_missing(rc));
     }
     if (t->user_exists) {
         t->user = kl_slice_str(x->new_id);
@@ -207,6 +217,8 @@ static enum kl_rc erase_predecessor(
 /* Uses a valid confirmation token, and completes its account with x->hash and `metadata`. */
 static enum kl_rc confirm_signup(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_mail_token t, struct kl_slice metadata) {
+    const struct kl_mail_token used = t;
+    KL_TRY(find_signup(x, w, s, &t));
     if (w->engine->options.signup.confirm_email && x->change.row == NULL) {
         KL_TRY(erase_predecessor(x, w, s, t.email));
         if (x->is_postponed) {
@@ -216,8 +228,7 @@ static enum kl_rc confirm_signup(
     if (kl_cat_account_table(w->cat) != NULL) {
         x->metadata = metadata;
     }
-    kl_mail_token_remove(s->batch, &t);
-    KL_TRY(find_signup(x, w, s, &t));
+    kl_mail_token_remove(s->batch, &used);
 
     struct kl_user u;
     enum kl_rc rc = find_anonymous(x, w, s, &t, &u);

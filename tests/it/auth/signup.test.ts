@@ -116,12 +116,15 @@ describe('with email confirmation', () => {
     };
     const confirm = async (token: string, headers?: object) =>
       (await authOk(server, 'confirm', { token, password }, headers)).user.id;
-    const anonymous = [attacker.user.id, owner.user.id];
-    assert.ok(!anonymous.includes(await confirm(await tokenFor('gus@example.org', attacker))));
+    const reject = async (token: string, headers?: object) =>
+      assert.equal((await callAuth(server, 'confirm', { token, password }, headers)).error, 'wrong_device');
+    await reject(await tokenFor('gus@example.org', attacker));
+    await authOk(server, 'signup', { email: 'gus@example.org' });
+    assert.notEqual(await confirm(await lastToken(server, 'gus@example.org')), attacker.user.id);
     // Opening a confirmation link that the attacker requested does not attach its email address to the victim's
     // anonymous account.
     const planted = await tokenFor('stranger@example.org', attacker);
-    assert.ok(!anonymous.includes(await confirm(planted, bearer(owner.access_token))));
+    await reject(planted, bearer(owner.access_token));
     // The attacker and the address's owner sign up within the same minute, and the owner opens the link that the
     // attacker requested.
     const wrong = await tokenFor('hal@example.org', attacker);
@@ -153,8 +156,10 @@ describe('with email confirmation', () => {
       const token = await lastToken(server, email);
       await advanceMinutes(minutes);
       await authOk(server, 'signup', { email, password }, bearer(rival.access_token));
-      const { user } = await authOk(server, 'confirm', { token, password });
-      assert.ok(![guest.user.id, rival.user.id].includes(user.id), email);
+      assert.equal((await callAuth(server, 'confirm', { token, password })).error, 'wrong_device', email);
+      // The link stays valid for the first device.
+      const { user } = await authOk(server, 'confirm', { token, password }, bearer(guest.access_token));
+      assert.equal(user.id, guest.user.id, email);
     }
   });
 
