@@ -37,7 +37,7 @@ let broker: Broker | undefined;
 
 /** Replaces the namespace b with one that has the empty table b.t, and runs the statements. */
 const reset = (sql = '') =>
-  root.all(`DROP NAMESPACE IF EXISTS b; CREATE NAMESPACE b;
+  root.all(`DROP NAMESPACE IF EXISTS b CASCADE; CREATE NAMESPACE b;
   CREATE SHARED TABLE b.t (id BIGINT PRIMARY KEY, body TEXT); ${sql}`);
 
 function writeLines(name: string, count: number, line: (i: number) => string): string {

@@ -4,6 +4,7 @@
 #include "ddl/ddl_connector.h"
 #include "ddl/ddl_internal.h"
 #include "ddl/foreign_rows.h"
+#include "ddl/losses.h"
 #include "request/groups/cross_shard.h"
 #include "request/groups/validation.h"
 #include "request/lock_tables.h"
@@ -232,6 +233,7 @@ static enum kl_rc run_locked(struct kl__ddl *d) {
     KL_TRY(kl__ddl_check_foreign_rows(d->run, d->stmt, d->run->err));
     KL_TRY(kl__backfill_check_migration(d->run, d->stmt, d->run->err));
     KL_TRY(kl__backfill_check(d->run, p, d->run->err));
+    KL_TRY(kl__ddl_check_losses(d->run, d->stmt, d->run->err));
 
     if (checks_rows && !kl__workspace_created_table(ws, p->table->id)) {
         KL_TRY(kl__workspace_watch(ws, p->table->id, forbids_writes, d->run->err));
@@ -395,6 +397,9 @@ static void start_after_checks(struct kl__ddl *d) {
         rc = kl__ddl_check_foreign_rows(r, d->stmt, r->err);
     }
     if (rc == KL_OK) {
+        rc = kl__ddl_check_losses(r, d->stmt, r->err);
+    }
+    if (rc == KL_OK) {
         start_alone(d);
     } else {
         kl__ddl_finish(d, rc);
@@ -409,7 +414,8 @@ void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
     place_temporary(r, s);
     if (r->open != NULL) {
         kl__ddl_to_pool(d, start_in_transaction);
-    } else if (kl__ddl_may_affect_foreign_rows(s) || indexes_other_groups(r, s->bound.plan)) {
+    } else if (kl__ddl_may_affect_foreign_rows(s) || kl__ddl_may_lose_data(s->bound.plan) ||
+               indexes_other_groups(r, s->bound.plan)) {
         kl__ddl_to_pool(d, start_after_checks);
     } else {
         start_alone(d);

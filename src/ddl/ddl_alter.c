@@ -13,6 +13,7 @@
 #include "ddl/ddl_groups.h"
 #include "ddl/ddl_internal.h"
 #include "ddl/dependents.h"
+#include "ddl/losses.h"
 #include "sql/bind/bind.h"
 #include "sql/bind/routine/call.h"
 #include "sql/bind/stored_columns.h"
@@ -188,6 +189,10 @@ static enum kl_rc check_foreign_key(struct row_check *p, const struct kl_row_vie
     return kl__ddl_key_check_row(p->ddl, &p->key, &at, v, &p->arena, err);
 }
 
+static enum kl_rc check_not_encrypted(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
+    return kl__ddl_reject_encrypted_row(p->table, p->alter->column, v, &p->arena, err);
+}
+
 /* Decodes one stored row and validates it with check_row. Checks the statement's deadline periodically. */
 static enum kl_rc visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct row_check *p = ctx;
@@ -326,6 +331,8 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
     const struct kl_check *validated = a->op == KL_ALTER_VALIDATE ? kl_table_check(p->table, a->column) : NULL;
     if (a->op == KL_ALTER_SET_NOT_NULL) {
         p->check_row = may_be_null ? check_not_null : NULL;
+    } else if (kl__ddl_renames_encrypted(p->ddl->stmt->bound.plan)) {
+        p->check_row = check_not_encrypted;
     } else if (a->op == KL_ALTER_TYPE && col >= 0) {
         const struct kl_type *was = &p->table->cols[col].type;
         bool shorter = kl_type_scalar(a->type).id == KL_T_TEXT && a->type.modifier > 0 &&
@@ -542,6 +549,7 @@ static enum kl_rc check_other_groups(const struct row_check *p, struct kl_err *e
     struct kl__ddl *d = p->ddl;
     if (!kl__may_lack_shards(d->run->engine) || d->ws != NULL || p->table == NULL || kl_table_is_shared(p->table) ||
         (p->check_row == NULL && !needs_empty_table(p->alter)) ||
+        p->check_row == check_not_encrypted || /* kl__ddl_check_losses has searched them */
         nothing_to_do(d->stmt->bound.plan, p->table, p->alter)) {
         return KL_OK;
     }

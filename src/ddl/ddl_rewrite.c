@@ -147,7 +147,14 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
     }
     KL_TRY(bind_update(x, &session, &tried, err));
     kl_bound_release(&tried);
-    KL_TRY(kl__journal_mark_rewrite(kl__writer_current(), &x->ddl->stmt->session, x->table->id, err));
+
+    /* Filling a new column is an ordinary change in the history, whose actor is the statement's user. */
+    const struct kl__stmt *s = x->ddl->stmt;
+    if (s->bound.plan->alter->op != KL_ALTER_ADD) {
+        KL_TRY(kl__journal_mark_rewrite(kl__writer_current(), &s->session, x->table->id, err));
+    } else if (kl__keeps_history(x->table, &s->session)) {
+        KL_TRY(kl__journal_begin(kl__writer_current(), &s->session, err));
+    }
     return kl__ddl_each_partition(x->ddl, x->table->id, update_partition, x, err);
 }
 

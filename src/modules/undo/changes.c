@@ -249,6 +249,7 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
         return kl__undo_out_of_memory(u);
     }
     t->b = t->a + t->table->n_cols + 1;
+    t->has_new_columns = kl__undo_has_new_columns(t->table);
     KL_TRY(kl__history_rewritten_at(u->call->engine, u->call->snap, id, &t->rewritten_us, u->err));
     enum kl_rc rc = bind_rules(u, t);
     if (!kl__undo_is_row_error(rc)) {

@@ -26,6 +26,7 @@ struct kl__undo_table {
     struct kl_map deleted;  /* UNDO only: the rows that the changes deleted, by origin_seq */
     int64_t first_seq;      /* UNDO only: _seq of the first row that the oldest change wrote to this table */
     bool has_reverted_rows; /* UNDO only: a row has been reverted, or will be in the next step */
+    bool has_new_columns;   /* UNDO only: kl_column_needs_default is true for a column */
     struct kl_map triggers; /* UNDO only: maps an event to its struct kl__undo_triggers */
 };
 
@@ -54,6 +55,11 @@ struct kl__undo_version {
     struct kl_slice bytes; /* the encoded row; empty if the row does not exist */
     int64_t seq;
 };
+/* A version of a row from between its changes, which supplies the columns that were added since the first change. */
+struct kl__undo_donor {
+    struct kl__undo_donor *older;
+    struct kl__undo_version version;
+};
 /* A row that is affected by the changes that UNDO reverts. */
 struct kl__undo_row {
     struct kl__undo_row *next; /* next row, in the order of the rows' first changes */
@@ -63,6 +69,7 @@ struct kl__undo_row {
     /* The row's newest run of consecutive changes, and the row's versions before and after that run. */
     struct kl__undo_step *steps;
     struct kl__undo_version before, after;
+    struct kl__undo_donor *donors; /* newest first */
     /* an edit that is not being undone lies between the row's newest consecutive changes and its older ones */
     bool has_gap;
     struct kl__undo_version current;
@@ -137,6 +144,16 @@ enum kl_rc kl__undo_json(struct kl__undo *u, const struct kl_table *t, const str
 static inline struct kl_val kl__undo_cell(uint8_t type, struct kl_slice s) {
     return s.len > 0 ? kl_val_str(type, s) : kl_val_null(type);
 }
+
+/* ---- new_columns.c ---- */
+/* Returns true if the table has a column for which earlier versions may need a value. */
+bool kl__undo_has_new_columns(const struct kl_table *t);
+/* Prepares the comparison of the row's last change with the next one, which replaced the version `next`. Sets *ret to
+ * r->after, with the values that ADD COLUMN has written in between, and keeps those values for the row. */
+enum kl_rc kl__undo_bridge_columns(
+    struct kl__undo *u, struct kl__undo_row *r, struct kl__undo_version next, struct kl__undo_version *ret);
+/* Adds the columns that they predate to r->before and r->after. Call after r->current has been read. */
+enum kl_rc kl__undo_add_columns(struct kl__undo *u, struct kl__undo_row *r);
 
 /* ---- write_rows.c ---- */
 /* Marks the row as skipped if `rc` is a row error, with the message in u->err as the reason, and returns KL_OK. Returns

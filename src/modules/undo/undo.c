@@ -167,12 +167,15 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
     t->first_seq = t->first_seq != 0 ? t->first_seq : row->seq;
     KL_TRY(find_row(u, t, before.bytes.len > 0 ? before : after, &r));
     if (r->steps != NULL) {
-        KL_TRY(compare_versions(u, t, r->after, before, &continues));
+        struct kl__undo_version previous;
+        KL_TRY(kl__undo_bridge_columns(u, r, before, &previous));
+        KL_TRY(compare_versions(u, t, previous, before, &continues));
     }
     if (!continues) {
         r->has_gap = r->steps != NULL;
         r->blocks_group |= r->group != NULL; /* the update of the key precedes the gap */
         r->steps = NULL;
+        r->donors = NULL;
         KL_TRY(copy_version(u, before, &r->before));
     }
     struct kl__undo_step *step = KL_ARENA_NEW(&u->arena, struct kl__undo_step);
@@ -406,6 +409,7 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
         KL_TRY(check_visible(u, r));
     }
     KL_TRY(read_current(u, r));
+    KL_TRY(kl__undo_add_columns(u, r));
     KL_TRY(compare_versions(u, r->undo_table, r->current, r->after, &is_untouched));
     KL_TRY(compare_versions(u, r->undo_table, r->current, r->before, &is_reverted));
     r->is_rejected = is_untouched && !is_reverted;

@@ -1,6 +1,7 @@
 /* Converts scalar expressions of PostgreSQL's parse tree to native expressions. The recursion depth is bounded by the
  * check that runs before the parser (check_depth.c). */
 #include "auth/privilege.h"
+#include "catalog/earlier_rows.h"
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_domain.h"
@@ -124,7 +125,7 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
         b->slots[b->n_slots++] = (int16_t)col;
         b->slot_of[index] = (uint16_t)b->n_slots;
     }
-    bool nullable = col >= 0 && t->cols[col].nullable;
+    bool nullable = col >= 0 && kl_column_may_read_null(t, (size_t)col);
     KL_TRY(kl_expr_slot(&b->eb, b->slot_of[index] - 1u, type, nullable, ret, err));
     (*ret)->domain = col >= 0 ? t->cols[col].domain : NULL;
     return KL_OK;

@@ -4,6 +4,7 @@
  * separate check then verifies that every expression evaluated after GROUP BY has the same value for all rows of a
  * group. */
 #include "sql/bind/bind_group.h"
+#include "catalog/earlier_rows.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_list.h"
 #include "sql/expr/domain_check.h"
@@ -39,7 +40,8 @@ static bool groups_by_column(const struct kl_binder *b, const struct kl_grouping
 static bool is_determined(const struct kl_binder *b, const struct kl_grouping *g, const struct kl_expr *slot) {
     int col;
     const struct kl_table *t = kl_sql__slot_column(b, slot->index, &col);
-    bool is = t != NULL && kl_table_is_stored(t) && t->n_pk > 0;
+    bool is = t != NULL && kl_table_is_stored(t) && t->n_pk > 0 &&
+              !(b->ctx != NULL && b->ctx->as_of && kl_table_may_read_duplicates(t));
     for (size_t i = 0; is && i < t->n_pk; i++) {
         is = groups_by_column(b, g, kl_variable_relation(slot->index), t->pk[i]);
     }

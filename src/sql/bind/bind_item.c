@@ -1,6 +1,7 @@
 /* Adds FROM items that need no further SELECT to be bound. Each item becomes a relation, and its names are added to the
  * scope. */
 #include "sql/bind/bind_item.h"
+#include "catalog/earlier_rows.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/routine/inline.h"
@@ -130,7 +131,7 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
             c->result_col.name = i == t->n_cols ? KL_S("tableoid") : KL_S("xmin");
             c->result_col.type = kl_pg_type(i == t->n_cols ? KL_PG_OID : KL_PG_XID);
         }
-        bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
+        bool nullable = to->is_optional || (!c->is_system && kl_column_may_read_null(t, i));
         KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->result_col.type : t->cols[i].type, nullable, &c->expr));
         c->expr->domain = c->is_system ? NULL : t->cols[i].domain;
         if (is_catalog) {

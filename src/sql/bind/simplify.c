@@ -1,4 +1,5 @@
 /* Rewrites a query into an equivalent one that is cheaper to run. */
+#include "catalog/earlier_rows.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/query.h"
 #include "sql/exec/stages.h"
@@ -102,7 +103,7 @@ bool kl_sql__is_anti_join(const struct kl_relation *r, struct kl_conditions filt
             continue;
         }
         size_t column = kl_variable_column(x->index);
-        is = r->table != NULL && (column >= r->table->n_cols || !r->table->cols[column].nullable);
+        is = r->table != NULL && (column >= r->table->n_cols || !kl_column_may_read_null(r->table, column));
         for (size_t k = 0; !is && k < r->on.n; k++) {
             const struct kl_expr *on = r->on.list[k].expr;
             is = on->kind == KL_EXPR_KIND_CMP && (is_same(on->args[0], x) || is_same(on->args[1], x));

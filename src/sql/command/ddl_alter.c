@@ -517,7 +517,9 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     is_cast = is_cast && kl_type_same(type, a->type) &&
               (kl_type_identical(type, a->type) || (!kl_type_needs_fit(type) && !kl_type_is_bpchar(type))) &&
               !must_store_cast(column_of(t, a->column), a->type);
-    if (is_cast && (p->tok.kind == KL_TOK_END || p->tok.punct == ';' || p->tok.punct == ',')) {
+    struct kl_parser ahead = *p;
+    kl_sql__take(&ahead, "discard history");
+    if (is_cast && (ahead.tok.kind == KL_TOK_END || ahead.tok.punct == ';' || ahead.tok.punct == ',')) {
         return KL_OK;
     }
     *p = start;
@@ -723,6 +725,15 @@ static enum kl_rc parse_operation(struct kl_parser *p, struct kl_table *t, struc
     return rc == KL_E_DECLINED ? reject_operation(p) : rc;
 }
 
+/* Consumes the clause with which an operation declares a loss of data (ddl/losses.h), if there is one. */
+static void take_declared_loss(struct kl_parser *p, struct kl_alter *a) {
+    if (a->op == KL_ALTER_TYPE) {
+        a->force = kl_sql__take(p, "discard history");
+    } else if (a->op == KL_ALTER_RENAME || a->op == KL_ALTER_RENAME_TABLE) {
+        a->force = kl_sql__take(p, "force");
+    }
+}
+
 static enum kl_rc need_action_end(struct kl_parser *p) {
     if (p->tok.punct == ',' && p->ctx->action != NULL) {
         return KL_OK;
@@ -803,6 +814,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     }
     p->table_ns = kl_slice_str(t->ns);
     KL_TRY(parse_operation(p, t, a));
+    take_declared_loss(p, a);
     KL_TRY(need_action_end(p));
     kl_sql__plan_set_table(p->plan, t);
     if (p->plan->kind == KL_PLAN_ALTER_TABLE) {

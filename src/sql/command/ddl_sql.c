@@ -56,10 +56,16 @@ enum kl_rc kl_sql__take_parens(struct kl_parser *p, struct kl_slice *ret) {
     return KL_OK;
 }
 
+/* Returns true at a comma, or at the clause that can follow the USING expression of a type change. */
+static bool ends_expression(const struct kl_parser *p) {
+    struct kl_parser ahead = *p;
+    return p->tok.punct == ',' || kl_sql__take(&ahead, "discard history");
+}
+
 enum kl_rc kl_sql__take_expression(struct kl_parser *p, struct kl_slice *ret) {
     const char *from = p->tok.text.ptr, *to = from;
     size_t depth = 0;
-    for (; p->tok.kind != KL_TOK_END && p->tok.punct != ';' && (depth > 0 || p->tok.punct != ','); kl_sql__advance(p)) {
+    for (; p->tok.kind != KL_TOK_END && p->tok.punct != ';' && (depth > 0 || !ends_expression(p)); kl_sql__advance(p)) {
         bool closes = p->tok.punct == ')' || p->tok.punct == ']';
         if (p->tok.kind == KL_TOK_BAD || (closes && depth == 0)) {
             return kl_sql__syntax_error(p);

@@ -1,6 +1,7 @@
 /* Binds the privileges, CHECK constraints and policies that apply to UNDO on one table. They are those of INSERT,
  * UPDATE and DELETE, combined in one plan. */
 #include "auth/privilege.h"
+#include "catalog/earlier_rows.h"
 #include "sql/plan/undo.h"
 #include "sql/statement/write.h"
 
@@ -27,6 +28,9 @@ static enum kl_rc bind_rules(
         return kl_sql__no_memory(err);
     }
     KL_TRY(kl_sql__bind_checks(b, w, err));
+    for (size_t i = 0; w->defaults == NULL && i < t->n_cols; i++) {
+        KL_TRY(kl_column_needs_default(t, i) ? kl_sql__bind_defaults(b, w, err) : KL_OK);
+    }
     /* The result of UNDO identifies each row, so the SELECT policies also apply to every write. */
     p->policy_filter = ret->delete_policy_filter = w->insert_policy_filter = w->update_policy_filter =
         w->file_policy_filter = ret->read_policy_filter;

@@ -102,23 +102,13 @@ enum kl_rc kl__history_rewritten_at(
     return kl_ignore_missing(rc);
 }
 
-/* Returns true if the new definition adds a NOT NULL constraint or changes the primary key. The history must then
- * restart, because queries rely on these constraints, and only the current rows were checked against them. */
-static bool adds_constraints(const struct kl_table *before, const struct kl_table *after) {
+/* Returns true if a type change has discarded the value that a column has in the row versions that predate it. */
+static bool discards_missing_value(const struct kl_table *before, const struct kl_table *after) {
     for (const struct kl_column *c = after->cols; c < after->cols + after->n_cols; c++) {
-        const struct kl_column *old = before->cols;
-        while (old < before->cols + before->n_cols && old->id != c->id) {
-            old++;
-        }
-        bool is_new = old == before->cols + before->n_cols;
-        if (!c->nullable && (is_new ? c->missing.null : old->nullable)) {
-            return true;
-        }
-        if (!is_new && c->missing.null && !old->missing.null) {
-            return true; /* a type change has discarded the value of row versions that predate the column */
-        }
-        if (after->n_pk > 0 && c->pk_pos != (is_new ? 0 : old->pk_pos)) {
-            return true;
+        for (const struct kl_column *old = before->cols; old < before->cols + before->n_cols; old++) {
+            if (old->id == c->id && c->missing.null && !old->missing.null) {
+                return true;
+            }
         }
     }
     return false;
@@ -136,7 +126,7 @@ void kl__history_on_catalog_change(struct kl_engine *e, const struct kl_cat *bef
         bool had = d.old_table != NULL && d.old_table->options.history_seconds > 0;
         bool has = d.new_table != NULL && d.new_table->options.history_seconds > 0;
         bool is_restored = has && d.old_table == NULL && is_start_set(e, d.new_table->id);
-        if (has && !is_restored && (!had || adds_constraints(d.old_table, d.new_table))) {
+        if (has && !is_restored && (!had || discards_missing_value(d.old_table, d.new_table))) {
             kl__history_start_now(e, d.new_table->id);
         } else if (had && !has) {
             struct kl_key key;

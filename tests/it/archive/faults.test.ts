@@ -106,7 +106,7 @@ describe('fault injection', { concurrency: 2 }, () => {
       WITH (TYPE = 'USER')`);
     await root.all("INSERT INTO f.gone VALUES (1), (2); INSERT INTO copy.t VALUES (1, 'a'), (2, 'b')");
     await flush(root, 'copy.t');
-    await root.all("BACKUP DATABASE copy TO 'backups/copy'; DROP NAMESPACE copy");
+    await root.all("BACKUP DATABASE copy TO 'backups/copy'; DROP NAMESPACE copy CASCADE");
     for (let i = 0; i < 4; i++) {
       await root.ok(`INSERT INTO f.t SELECT i, 'v' || i FROM generate_series(${i * 100}, ${i * 100 + 99}) AS g(i)`);
       await ann.ok(`INSERT INTO f.own VALUES (${i})`);

@@ -123,7 +123,7 @@ for (const [type, start] of Object.entries(kinds)) {
       await run(`RESTORE TABLE b.t FROM '${address}'`);
       assert.equal(await root.value('SELECT count(*) FROM b.t'), '2');
       assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')), []);
-      await root.all('DROP NAMESPACE b; DROP STORAGE vault');
+      await root.all('DROP NAMESPACE b CASCADE; DROP STORAGE vault');
     });
 
     // Backup schedules use every kind of storage through the same interface, so `make test` covers only one kind.
@@ -177,7 +177,7 @@ for (const [type, start] of Object.entries(kinds)) {
       const job = await awaitJob(root, jobOf(message)!);
       assert.equal(job.status, 'completed', JSON.stringify(job));
       assert.deepEqual(await root.rows('SELECT id FROM w.t ORDER BY id'), [[1], [2]]);
-      await root.all('DROP BACKUP SCHEDULE always; DROP NAMESPACE w; DROP STORAGE vault');
+      await root.all('DROP BACKUP SCHEDULE always; DROP NAMESPACE w CASCADE; DROP STORAGE vault');
     });
 
     if (type === 'azure') {

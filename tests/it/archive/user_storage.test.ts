@@ -108,7 +108,7 @@ describe("a user's storage", { concurrency: false }, () => {
     const job = async (sql: string) =>
       assert.equal((await awaitJob(root, /Job ID: (\S+?)\.?$/.exec(await root.message(sql))![1]!)).status, 'completed');
     await job("BACKUP DATABASE h TO 'h'");
-    await root.ok('DROP NAMESPACE h');
+    await root.ok('DROP NAMESPACE h CASCADE');
     await root.ok("ALTER USER 'ann' SET STORAGE DEFAULT");
     await root.ok('DROP STORAGE south');
     assert.deepEqual(owners('south'), []);

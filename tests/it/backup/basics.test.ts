@@ -251,12 +251,12 @@ describe('round trips', { concurrency: false }, () => {
   test('one namespace is restored from a full backup, and from a backup that has just started', {
     tier: 'slow',
   }, async () => {
-    await root.message('DROP NAMESPACE app');
+    await root.message('DROP NAMESPACE app CASCADE');
     await root.fail("RESTORE DATABASE nowhere FROM 'backups/all'", undefined, /no namespace "nowhere"/);
     await run(root, "RESTORE DATABASE app FROM 'backups/all'");
     assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
     // the backup's snapshot is taken before the DROP
-    await root.all("BACKUP DATABASE app TO 'backups/next'; DROP NAMESPACE app");
+    await root.all("BACKUP DATABASE app TO 'backups/next'; DROP NAMESPACE app CASCADE");
     await run(root, "RESTORE DATABASE app FROM 'backups/next'"); // the restore waits until the backup has been written
     assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
   });
@@ -281,7 +281,7 @@ describe('round trips', { concurrency: false }, () => {
       INSERT INTO up.t VALUES (1), (2)`);
     await flush(root, 'up.t');
     await run(root, "BACKUP DATABASE up TO 'backups/up'");
-    await root.message('DROP NAMESPACE up');
+    await root.message('DROP NAMESPACE up CASCADE');
     const archivedFiles = () =>
       (readdirSync(directory, { recursive: true }) as string[]).filter((f) => f.endsWith('.parquet')).length;
     await eventually(() => assert.equal(archivedFiles(), 0));

@@ -289,7 +289,7 @@ test('AS OF fails before the start of a restored history, and if the history was
   await ada.all(tables.map((table) => `INSERT INTO ${table} VALUES (1, 1)`).join(';'));
   const early = await ada.value('SELECT clock_timestamp()::TEXT');
   await from.root().ok("ALTER TABLE late SET (HISTORY = '1 day')");
-  await from.root().ok('ALTER TABLE rewritten ALTER n TYPE INT USING n * 10');
+  await from.root().ok('ALTER TABLE rewritten ALTER n TYPE INT USING n * 10 DISCARD HISTORY');
   const later = await ada.value('SELECT clock_timestamp()::TEXT');
   await ada.all(tables.map((table) => `UPDATE ${table} SET n = 2 WHERE id = 1`).join(';'));
   await run(from, `BACKUP USER 'ada' TO '${backups}/start'`);

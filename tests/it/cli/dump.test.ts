@@ -29,9 +29,11 @@ test('FILE values are imported without their files', async (t) => {
   await one.root().ok('CREATE TABLE photos (f FILE)');
   await uploadOk(one.root(), "INSERT INTO photos VALUES (FILE('cat'))", { cat: 'content' });
   const [dump, csv] = [join(one.dir, 'dump.sql'), join(one.dir, 'photos.csv')];
-  writeFileSync(dump, kalam(one, 'dump'));
+  assert.throws(() => kalam(one, 'dump'), /omit the stored files.*--without-files/s);
+  writeFileSync(dump, kalam(one, 'dump', '--without-files'));
   kalam(two, '-f', dump);
-  kalam(one, 'export', 'photos', csv);
+  kalam(two, 'dump'); // its references have no files
+  kalam(one, 'export', 'photos', csv, '--without-files');
   kalam(two, 'import', csv, 'photos');
   assert.deepEqual(await two.root().rows("SELECT f ->> 'name' FROM photos"), [['cat'], ['cat']]);
 });
@@ -117,16 +119,50 @@ test('an export warns about a JSON null, which would not load', async () => {
   await server.stop();
 });
 
-test('an export warns that it omits the content of documents and files', async (t) => {
+test('an export warns that it omits the content of documents, and fails for files', async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   await server.root().all(`CREATE TABLE t (id INT PRIMARY KEY, d DOCUMENT, f FILE);
     INSERT INTO t VALUES (1, '${2n ** 62n}'), (2, NULL)`);
   await uploadOk(server.root(), "INSERT INTO t (id, f) VALUES (3, FILE('f'))", { f: 'text' });
-  assert.match(run(server, 'export', 't', 't.parquet').stderr, /omits the content .* column "d"/);
+  assert.match(run(server, 'export', 't', 't.parquet', '--without-files').stderr, /omits the content .* column "d"/);
   assert.match(run(server, 'export', 'SELECT d FROM t', 't.json').stderr, /omits the content .* column "d"/);
-  assert.match(run(server, 'export', 'SELECT f FROM t', 't.csv').stderr, /omits the content .* column "f"/);
+  assert.throws(
+    () => run(server, 'export', 'SELECT f FROM t', 't.csv'),
+    /stored files of column "f".*--without-files/s,
+  );
   assert.equal(run(server, 'export', 't WHERE id = 2', 't.csv').stderr, '');
+});
+
+test("an administrator's commands fail if they would omit or delete the rows of other users", async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const [root, ann] = [server.root(), await server.createUser('ann')];
+  await root.all(`CREATE USER TABLE app.notes (id INT PRIMARY KEY); CREATE USER TABLE app.notes2 (id INT);
+    CREATE VIEW app.ids AS SELECT id FROM app.notes; INSERT INTO app.notes VALUES (1); INSERT INTO app.notes2 VALUES (3);
+    CREATE USER dora WITH PASSWORD 'Long-Enough-7!' ROLE 'dba'`);
+  await ann.ok('INSERT INTO app.notes VALUES (1), (2)');
+  const exported = (...args: string[]) => kalam(server, 'export', ...args, '-', '--format', 'csv').replace(/\n/g, ' ');
+  for (const source of ['app.notes', 'app.ids', 'app.notes WHERE id = 1', 'SELECT (SELECT max(id) FROM app.notes)']) {
+    assert.throws(() => exported(source), /other users have in USER table app.notes\n.*--all-users.*--as/, source);
+  }
+  assert.equal(exported('app.notes2'), 'id 3 ');
+  assert.equal(exported('app.notes', '--as', 'root'), 'id 1 ');
+  assert.equal(exported('app.notes', '--all-users'), 'id,_user 1,ann 2,ann 1,root ');
+  assert.equal(exported('app.notes2', '--all-users'), 'id,_user 3,root ');
+  assert.equal(exported('SELECT count(*) AS n FROM app.notes', '--all-users'), 'n 3 ');
+  assert.throws(() => kalam(server, '-c', '\\copy app.notes TO stdout'), /ALL_USERS/);
+  assert.equal(kalam(server, '-c', "\\copy app.notes TO stdout USER 'ann'"), '1\n2\n');
+
+  const dump = ['--user', 'dora', '--password', 'Long-Enough-7!', 'dump'];
+  assert.throws(() => kalam(server, ...dump), /omit the rows of "root".*--without-system-rows/s);
+  assert.match(kalam(server, ...dump, '--without-system-rows'), /EXECUTE AS USER 'ann'/);
+
+  for (const sql of ['DROP NAMESPACE app', 'BEGIN; DROP NAMESPACE IF EXISTS APP; COMMIT']) {
+    assert.equal((await root.fail(sql, undefined, /other accounts have rows/)).sqlstate, '2BP01');
+  }
+  await ann.ok('DELETE FROM app.notes WHERE TRUE');
+  await root.ok('DROP NAMESPACE app');
 });
 
 test('an export of a table or a query has all its rows', async (t) => {

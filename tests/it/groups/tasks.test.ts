@@ -154,6 +154,17 @@ describe('tasks across groups', { concurrency: false }, () => {
     await root.fail('ALTER TABLE a.checked ADD COLUMN required INT NOT NULL', undefined, /NOT NULL/);
   });
 
+  test('a rename or a drop finds the rows that it would lose in another group', async () => {
+    await root.ok('CREATE USER TABLE sealed.notes (id INT PRIMARY KEY, body ENCRYPTED)');
+    await ann.ok("INSERT INTO sealed.notes VALUES (1, decode('01' || repeat('00', 108), 'hex'))");
+    await root.fail('ALTER TABLE sealed.notes RENAME body TO content', undefined, /ENCRYPTED values/);
+    await root.fail('BEGIN; ALTER TABLE sealed.notes RENAME TO other; COMMIT', undefined, /ENCRYPTED values/);
+    await ann.ok('UPDATE sealed.notes SET body = NULL WHERE TRUE');
+    await root.ok('ALTER TABLE sealed.notes RENAME body TO content');
+    await root.fail('DROP NAMESPACE sealed', undefined, /other accounts have rows/);
+    await root.ok('DROP NAMESPACE sealed CASCADE');
+  });
+
   test("a type change keeps an added column's default while a row in another group has it", async () => {
     await create('a.late');
     await untilJob(await startJob('STORAGE FLUSH TABLE a.late'), /^completed/);

@@ -212,7 +212,7 @@ describe('history', { concurrency: false }, () => {
     await past.compare(root);
   });
 
-  test('AS OF uses the current columns, and an incompatible schema change restarts the history', async () => {
+  test('AS OF uses the current columns, and a schema change restarts the history only if it says so', async () => {
     await root.all(`CREATE TABLE h.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (HISTORY = '36 hours');
       INSERT INTO h.t VALUES (1, 1, NULL)`);
     assert.match(String((await root.rows('SHOW CREATE TABLE h.t'))[0]!.at(-1)), /HISTORY = '36 hours'/);
@@ -221,13 +221,21 @@ describe('history', { concurrency: false }, () => {
       ALTER TABLE h.t ALTER COLUMN a TYPE BIGINT; ALTER TABLE h.t SET (HISTORY = '2 days')`);
     assert.deepEqual(await root.rows('SELECT a::TEXT, b, c FROM h.t AS OF $1', [first]), [['1', null, 9]]);
     for (const sql of [
-      'ALTER COLUMN b SET NOT NULL',
-      "ALTER COLUMN b TYPE INT USING length(b || 'x')",
-      'ADD COLUMN d UUID DEFAULT gen_random_uuid()',
+      "ALTER COLUMN b TYPE INT USING length(b || 'x') DISCARD HISTORY",
+      'ALTER COLUMN id TYPE TEXT DISCARD HISTORY',
+      'ALTER d TYPE INT USING d::INT DISCARD HISTORY',
       "SET (HISTORY = 'off'); ALTER TABLE h.t SET (HISTORY = '1 day')",
     ]) {
+      if (sql.includes('ALTER d')) {
+        await root.all(`ALTER TABLE h.t ADD COLUMN d TEXT DEFAULT 'x'; ALTER TABLE h.t ALTER d DROP DEFAULT;
+          UPDATE h.t SET d = '1' WHERE TRUE`);
+      }
       await root.ok('UPDATE h.t SET a = a + 1 WHERE TRUE');
       const [timestamp, changes] = [await lastChangeTime(root), await countChanges(root)];
+      if (sql.endsWith('DISCARD HISTORY')) {
+        const error = await root.fail(`ALTER TABLE h.t ${sql.replace('DISCARD HISTORY', '')}`);
+        assert.match(`${error.sqlstate} ${error.hint}`, /^55000 .*DISCARD HISTORY/);
+      }
       await root.rows('SELECT * FROM h.t AS OF $1', [timestamp]);
       await root.all(`ALTER TABLE h.t ${sql}`);
       await assertTooOld(root, 'SELECT * FROM h.t', timestamp);
@@ -237,11 +245,35 @@ describe('history', { concurrency: false }, () => {
     assert.equal(await root.value("SELECT count(*)::INT FROM system.changes WHERE tables IN ('', 'h.t')"), 0);
   });
 
+  test('AS OF reads rows that predate a constraint or a filled column', {
+    singleGroup: 'rejected statement',
+  }, async () => {
+    await root.all("CREATE USER TABLE h.old (id INT, body TEXT) WITH (HISTORY = '1 day')");
+    await bob.ok("INSERT INTO h.old VALUES (1, NULL), (1, 'a'), (2, 'b'), (NULL, 'c')");
+    const first = await lastChangeTime(bob);
+    await bob.ok('DELETE FROM h.old WHERE body IS NULL OR id IS NULL');
+    await root.ok('ALTER TABLE h.old ALTER body SET NOT NULL, ADD PRIMARY KEY (id), ADD n SERIAL');
+    for (const [query, expected] of [
+      ['count(*)::INT, count(id)::INT, count(body)::INT, count(n)::INT FROM h.old', [[4, 3, 3, 0]]],
+      ['id FROM h.old WHERE body IS NULL', [[1]]],
+      ['body FROM h.old WHERE id IS NULL', [['c']]],
+      ['body FROM h.old WHERE id = 1 ORDER BY body', [['a'], [null]]],
+      ["coalesce(body, '-') FROM h.old ORDER BY 1", [['-'], ['a'], ['b'], ['c']]],
+      ['count(*)::INT FROM h.old a JOIN h.old b ON a.id = b.id', [[5]]],
+      ['count(*)::INT FROM h.old a LEFT JOIN h.old b ON a.id = b.id WHERE b.body IS NULL', [[3]]],
+      ['count(*)::INT FROM (SELECT DISTINCT id FROM h.old) d', [[3]]],
+    ] as const) {
+      assert.deepEqual(await bob.rows(`SELECT ${query} AS OF $1`, [first]), expected, query);
+    }
+    assert.equal(await bob.value("SELECT count(n)::INT FROM h.old AS OF '0 seconds ago'"), 2);
+    assert.equal(await bob.value('SELECT actor FROM system.changes ORDER BY change_id DESC LIMIT 1'), 'root');
+  });
+
   test('a table rewrite that is rolled back to a savepoint leaves the history intact', async () => {
     await root.all("CREATE TABLE h.kept (id INT) WITH (HISTORY = '1 day'); INSERT INTO h.kept VALUES (1)");
     const first = await lastChangeTime(root);
     await root.all(`BEGIN; INSERT INTO h.kept VALUES (2); SAVEPOINT s;
-      ALTER TABLE h.kept ALTER COLUMN id TYPE INT USING id + 10; ROLLBACK TO s; INSERT INTO h.kept VALUES (3); COMMIT`);
+      ALTER TABLE h.kept ALTER COLUMN id TYPE INT USING id + 10 DISCARD HISTORY; ROLLBACK TO s; INSERT INTO h.kept VALUES (3); COMMIT`);
     assert.deepEqual(await root.rows('SELECT id FROM h.kept AS OF $1', [first]), [[1]]);
     assert.deepEqual(await lastCounts(root), [2, 0, 0]);
   });

@@ -392,13 +392,41 @@ describe('constraints', () => {
     const [t, agent] = [await table('id INT PRIMARY KEY, v INT', "TYPE = 'USER'"), await agentOf(ann)];
     await ann.ok(`INSERT INTO ${t} VALUES (1, 5), (2, 7)`);
     await write(agent, `DELETE FROM ${t} WHERE id = 1`);
-    await root.ok(`ALTER TABLE ${t} ALTER COLUMN v TYPE BIGINT USING v * 100`);
+    const convert = `ALTER TABLE ${t} ALTER COLUMN v TYPE BIGINT USING v * 10`;
+    await root.fail(convert, undefined, /would discard the history .* UNDO can still revert/);
+    await root.ok(`${convert} DISCARD HISTORY`);
+    await root.ok(convert); // nothing is left to lose
     await write(agent, `DELETE FROM ${t} WHERE id = 2`);
     assert.deepEqual(await undo(ann, `ALL BY TOKEN '${agent.id}'`), [
       '2 returned',
       '- skipped: 1 row(s): ALTER TABLE has since rewritten all rows',
     ]);
     assert.equal(await rows(ann, t), '2 700');
+  });
+
+  test('reverts changes that predate columns with a value for each row', {
+    singleGroup: 'rejected statement',
+  }, async () => {
+    for (const options of ["TYPE = 'USER'", "TYPE = 'USER', HISTORY = '1 day'"]) {
+      const [t, agent] = [await table('id INT PRIMARY KEY, v TEXT', options), await agentOf(ann)];
+      await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (2, 'b'), (3, 'c'), (4, 'd')`);
+      await write(agent, `UPDATE ${t} SET v = 'x' WHERE id > 1`, `DELETE FROM ${t} WHERE id = 1`);
+      await write(agent, `INSERT INTO ${t} VALUES (5, 'e')`);
+      await root.ok(`ALTER TABLE ${t} ADD slug UUID NOT NULL DEFAULT gen_random_uuid(), ADD n SERIAL,
+        ADD loud TEXT GENERATED ALWAYS AS (upper(v)) STORED`);
+      const filled = () => ann.rows(`SELECT slug, n FROM ${t} WHERE id IN (2, 3, 4) ORDER BY id`);
+      const before = await filled();
+      await write(agent, `DELETE FROM ${t} WHERE id = 3`, `UPDATE ${t} SET n = 99 WHERE id = 4`);
+      assert.deepEqual((await undo(ann, `ALL BY TOKEN '${agent.id}'`)).sort(), [
+        '1 returned',
+        '2 restored',
+        '3 returned',
+        '4 restored',
+        '5 removed',
+      ]);
+      assert.equal(await rows(ann, t, 'id, v, loud'), '1 a A, 2 b B, 3 c C, 4 d D');
+      assert.deepEqual(await filled(), before);
+    }
   });
 
   test('reports that a table was dropped', async () => {

@@ -616,14 +616,14 @@ test('loops, nested calls and EXECUTE have the rights of a static statement', as
 });
 
 test('the rules survive a dump, a restore and a restart', { singleGroup: 'earlier test' }, async () => {
-  const dump = () => kalam('dump', 'app');
+  const dump = () => kalam('dump', 'app', '--without-files');
   const rules = (sql: string) => sql.match(/^(CREATE POLICY|GRANT|REVOKE) .*/gm)!.sort();
   const original = dump();
   await runJob("BACKUP DATABASE app TO 'b/app'");
-  await root.ok('DROP NAMESPACE app');
+  await root.ok('DROP NAMESPACE app CASCADE');
   kalam('-c', original);
   assert.deepEqual(rules(dump()), rules(original));
-  await root.ok('DROP NAMESPACE app');
+  await root.ok('DROP NAMESPACE app CASCADE');
   await runJob("RESTORE DATABASE app FROM 'b/app'");
   await server.restart();
   assert.deepEqual(rules(dump()), rules(original));

@@ -409,6 +409,8 @@ describe('D: legacy syntax', { concurrency: false }, () => {
     await root.message('CREATE NAMESPACE user_alice');
     await root.message('CREATE USER TABLE user_alice.messages (id BIGINT, content TEXT)');
     assert.deepEqual(await root.rows('SELECT * FROM user_alice.messages LIMIT 50;'), []);
+    await root.fail('DROP NAMESPACE app;', undefined, /other accounts have rows in USER table app.user_data/);
+    await root.message('DROP TABLE app.user_data');
     assert.equal(await root.message('DROP NAMESPACE app;'), "Namespace 'app' dropped successfully");
     await root.fail('SELECT * FROM app.messages');
     await root.message('CREATE NAMESPACE app');

@@ -400,7 +400,7 @@ test('routines run as the caller, and survive a restart and a restore', async ()
   const definitions = await root.rows("SELECT definition FROM system.routines WHERE namespace_id = 'app'");
   await root.all(`DROP FUNCTION app.sign CASCADE; ${definitions.join(';')}`);
   await job("BACKUP DATABASE app TO 'b/app'");
-  await root.ok('DROP NAMESPACE app');
+  await root.ok('DROP NAMESPACE app CASCADE');
   await job("RESTORE DATABASE app FROM 'b/app'");
   await ann.ok('DELETE FROM app.notes WHERE true');
   await job("RESTORE TABLE app.notes FOR USER 'ann' FROM 'b/app'");
@@ -524,7 +524,7 @@ test("the guide's unread count is live, stays in its partition, and survives a r
   assert.deepEqual(await Promise.all([cat, dan, root].map(unread)), [[[1]], [[24]], []]);
 
   await job("BACKUP DATABASE chat TO 'b/chat'");
-  await root.ok('DROP NAMESPACE chat');
+  await root.ok('DROP NAMESPACE chat CASCADE');
   await job("RESTORE DATABASE chat FROM 'b/chat'");
   await job("RESTORE TABLE chat.messages FOR USER 'cat' FROM 'b/chat'");
   await server.restart();

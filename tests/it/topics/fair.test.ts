@@ -149,7 +149,7 @@ test('a flood evicts only its own messages, and a restore preserves the gaps', a
     assert.equal((await awaitJob(root, /Job ID: (\S+)$/.exec(await root.message(sql))![1]!)).status, 'completed');
   const [original, backup] = [await totals(), `${makeTempDir()}/backup`];
   await runJob(`BACKUP DATABASE e TO '${backup}'`);
-  await root.ok('DROP NAMESPACE e');
+  await root.ok('DROP NAMESPACE e CASCADE');
   await runJob(`RESTORE DATABASE e FROM '${backup}'`);
   assert.deepEqual(await totals(), original);
 

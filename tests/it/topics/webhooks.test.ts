@@ -27,7 +27,7 @@ after(() => server.stop());
 async function setUp(t: TestContext, options = '', columns = 'n INT') {
   const receiver = await Receiver.start(t);
   await root.all(`CREATE NAMESPACE w; CREATE USER TABLE w.t (id INT PRIMARY KEY, ${columns}); CREATE TOPIC w.dead`);
-  t.after(() => root.ok('DROP NAMESPACE w'));
+  t.after(() => root.ok('DROP NAMESPACE w CASCADE'));
   const [created] = await root.objects(`CREATE CONNECTOR w.hook FROM TABLE w.t TO WEBHOOK '${receiver.url}/in?k=1'
     WITH (private = true${options && ', '}${options})`);
   return { receiver, secret: created!.secret };

@@ -4,6 +4,7 @@
  * relation that has the most selective access. Plans are shared among users, so no row counts are available here, and
  * costs are estimated from keys and indexes alone. The costs only rank the candidate orders; the engine chooses among
  * those at run time by counting rows (ADR 133). */
+#include "catalog/earlier_rows.h"
 #include "catalog/index.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/access/nearest.h"
@@ -161,8 +162,9 @@ static enum kl_reach reach_table(const struct facts *f) {
     enum kl_reach best = KL_REACH_ALL;
     for (size_t i = 0; i <= f->relation->table->n_indexes; i++) {
         struct entries e = nth_entries(f, i);
-        /* with AS OF, a unique index may be newer than the rows that are read */
-        bool is_one = e.unique && e.n > 0 && (i == 0 || !f->planner->top->ctx->as_of);
+        /* with AS OF, a unique index or the primary key may be newer than the rows that are read */
+        bool is_newer = f->planner->top->ctx->as_of && (i > 0 || kl_table_may_read_duplicates(f->relation->table));
+        bool is_one = e.unique && e.n > 0 && !is_newer;
         for (size_t k = 0; k < e.n; k++) {
             is_one &= best_fact(f, e.cols[k]) == KL_REACH_ONE;
         }
