@@ -73,6 +73,7 @@ static bool discards_history(const struct kl_plan *p) {
     return p->text.len > 0 || rebuilds_key || discards_missing_value(c, a->type);
 }
 
+/* Fails if the table has committed history that AS OF or UNDO can still use. */
 static enum kl_rc check_history(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
     kl_auto_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
     struct kl_table *committed = kl_cat_table_by_id(cat, p->table->id);

@@ -95,7 +95,8 @@ enum kl_rc kl_copy__table_has_files(struct kl_cli *cli, const char *table, bool 
     }
     kl_copy_columns_free(&columns);
     *ret = false;
-    return rc == KL_OK && condition.len > 0 ? has_row(cli, kl_slice_str(table), kl_buf_view(&condition), ret, err) : rc;
+    KL_TRY(rc);
+    return condition.len > 0 ? has_row(cli, kl_slice_str(table), kl_buf_view(&condition), ret, err) : KL_OK;
 }
 
 bool kl_copy__is_stored_file(const json_t *cell, struct kl_type type) {

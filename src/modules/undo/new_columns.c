@@ -2,9 +2,9 @@
  *
  * Writing that value is not an edit, so the earlier versions receive it from the next known version of their row. A row
  * that was deleted before the column existed receives the column's default. */
-#include "catalog/earlier_rows.h"
 #include "modules/undo/internal.h"
 #include "sql/exec/exec.h"
+#include "sql/plan/earlier_rows.h"
 
 bool kl__undo_has_new_columns(const struct kl_table *t) {
     for (size_t i = 0; i < t->n_cols; i++) {

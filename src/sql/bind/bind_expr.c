@@ -1,7 +1,6 @@
 /* Converts scalar expressions of PostgreSQL's parse tree to native expressions. The recursion depth is bounded by the
  * check that runs before the parser (check_depth.c). */
 #include "auth/privilege.h"
-#include "catalog/earlier_rows.h"
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_domain.h"
@@ -13,6 +12,7 @@
 #include "sql/expr/condition_order.h"
 #include "sql/expr/long_names.h"
 #include "sql/expr/uses.h"
+#include "sql/plan/earlier_rows.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
     return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "%s is not supported here", what);

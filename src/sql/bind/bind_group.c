@@ -4,11 +4,11 @@
  * separate check then verifies that every expression evaluated after GROUP BY has the same value for all rows of a
  * group. */
 #include "sql/bind/bind_group.h"
-#include "catalog/earlier_rows.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_list.h"
 #include "sql/expr/domain_check.h"
 #include "sql/expr/key.h"
+#include "sql/plan/earlier_rows.h"
 
 /* ---- expressions that are constant within a group ---- */
 

@@ -1,12 +1,12 @@
 /* Adds FROM items that need no further SELECT to be bound. Each item becomes a relation, and its names are added to the
  * scope. */
 #include "sql/bind/bind_item.h"
-#include "catalog/earlier_rows.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/routine/inline.h"
 #include "sql/bind/scope.h"
 #include "sql/func/func.h"
+#include "sql/plan/earlier_rows.h"
 #include "sql/settings/settings.h"
 
 /* ---- names ---- */

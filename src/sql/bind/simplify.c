@@ -1,10 +1,10 @@
 /* Rewrites a query into an equivalent one that is cheaper to run. */
-#include "catalog/earlier_rows.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/query.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/condition_order.h"
 #include "sql/expr/slots.h"
+#include "sql/plan/earlier_rows.h"
 
 #define PROPAGATED_MAX 16
 #define OR_NODES_MAX 256  /* no conditions are derived from a larger OR */

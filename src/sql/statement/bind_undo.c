@@ -1,7 +1,7 @@
 /* Binds the privileges, CHECK constraints and policies that apply to UNDO on one table. They are those of INSERT,
  * UPDATE and DELETE, combined in one plan. */
 #include "auth/privilege.h"
-#include "catalog/earlier_rows.h"
+#include "sql/plan/earlier_rows.h"
 #include "sql/plan/undo.h"
 #include "sql/statement/write.h"
 

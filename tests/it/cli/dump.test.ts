@@ -154,6 +154,10 @@ test("an administrator's commands fail if they would omit or delete the rows of 
   assert.throws(() => kalam(server, '-c', '\\copy app.notes TO stdout'), /ALL_USERS/);
   assert.equal(kalam(server, '-c', "\\copy app.notes TO stdout USER 'ann'"), '1\n2\n');
 
+  await ann.ok('INSERT INTO app.notes2 SELECT generate_series(1, 21000)'); // more than one page
+  assert.match(kalam(server, 'export', 'app.notes2', 'all.csv', '--all-users'), /^Exported 21001 rows/);
+  await root.ok('DROP TABLE app.notes2');
+
   const dump = ['--user', 'dora', '--password', 'Long-Enough-7!', 'dump'];
   assert.throws(() => kalam(server, ...dump), /omit the rows of "root".*--without-system-rows/s);
   assert.match(kalam(server, ...dump, '--without-system-rows'), /EXECUTE AS USER 'ann'/);

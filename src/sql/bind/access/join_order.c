@@ -4,13 +4,13 @@
  * relation that has the most selective access. Plans are shared among users, so no row counts are available here, and
  * costs are estimated from keys and indexes alone. The costs only rank the candidate orders; the engine chooses among
  * those at run time by counting rows (ADR 133). */
-#include "catalog/earlier_rows.h"
 #include "catalog/index.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/access/nearest.h"
 #include "sql/bind/query.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/func/in_array.h"
+#include "sql/plan/earlier_rows.h"
 
 #define FACTS_MAX 64
 #define LIKELY_ORDERS 3

@@ -1,5 +1,5 @@
 /* Compares a table's columns with their definitions in its earlier schema versions. See earlier_rows.h. */
-#include "catalog/earlier_rows.h"
+#include "sql/plan/earlier_rows.h"
 #include "catalog/domain.h"
 
 /* Returns the definition that a current column had in an earlier version, or NULL if it did not exist yet. */

@@ -1,7 +1,7 @@
 /* How the row versions in a table's history can differ from what its current definition promises. A schema change
  * validates and fills only the live rows. Any thread. */
-#ifndef KL_CATALOG_EARLIER_ROWS_H
-#define KL_CATALOG_EARLIER_ROWS_H
+#ifndef KL_SQL_PLAN_EARLIER_ROWS_H
+#define KL_SQL_PLAN_EARLIER_ROWS_H
 
 #include "catalog/catalog.h"
 
