@@ -473,8 +473,16 @@ static bool holds_account_id(const struct kl_cat *cat, const struct kl_table *t,
            kl_is_sole_primary_key(parent, key->parent_column_ids, key->n_cols);
 }
 
-enum kl_rc kl_cat_copy_account_keys(struct kl_catalog *c, const struct kl_table *t, bool is_copy, struct kl_err *err) {
-    const struct kl_table *restored = kl_cat_table_by_id(kl_catalog__base(c), t->id);
+/* Returns true if the key's parent exists, and still has a unique key on these columns, with matching types. */
+static bool has_parent(const struct kl_cat *cat, struct kl_table *child, const struct kl_foreign_key *key) {
+    struct kl_reference r;
+    struct kl_err ignored = {0};
+    return kl_cat_reference(cat, child, key, &r, &ignored) == KL_OK && check_types(&r, &ignored) == KL_OK;
+}
+
+enum kl_rc kl_cat_copy_outside_keys(struct kl_catalog *c, const struct kl_table *t, bool is_copy, struct kl_err *err) {
+    const struct kl_cat *cat = kl_catalog__base(c);
+    struct kl_table *restored = kl_cat_table_by_id(cat, t->id);
     struct kl_foreign_key keys[KL_FOREIGN_KEYS_MAX];
     struct kl_table spec = kl_catalog__spec(restored);
     spec.foreign_keys = keys;
@@ -484,7 +492,7 @@ enum kl_rc kl_cat_copy_account_keys(struct kl_catalog *c, const struct kl_table 
         bool blocks = key->rules.on_delete == KL_KEY_NO_ACTION || key->rules.on_delete == KL_KEY_RESTRICT;
         if (existing != NULL) {
             keys[spec.n_foreign_keys++] = *existing;
-        } else if (holds_account_id(kl_catalog__base(c), t, key) && !(is_copy && blocks)) {
+        } else if (is_copy ? holds_account_id(cat, t, key) && !blocks : has_parent(cat, restored, key)) {
             keys[spec.n_foreign_keys] = *key;
             keys[spec.n_foreign_keys++].rules.not_valid = true;
         }

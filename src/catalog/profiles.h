@@ -13,9 +13,10 @@ static inline bool kl_is_sole_primary_key(const struct kl_table *t, const uint32
 /* Returns true for auth.users and for a table of profiles. `t` may be NULL. Any thread. */
 bool kl_cat_identifies_accounts(const struct kl_cat *cat, const struct kl_table *t);
 
-/* Adds the foreign keys of `t` that hold the id of an account to its restored table, which has the same id, unless it
- * has them already. Erasures depend on these keys. They become NOT VALID, because their parents were not restored. If
- * `is_copy` is true, the keys that could block a deletion are omitted. Call it after kl_catalog_begin. */
-enum kl_rc kl_cat_copy_account_keys(struct kl_catalog *c, const struct kl_table *t, bool is_copy, struct kl_err *err);
+/* Adds the foreign keys of `t` that its restored table, which has the same id, still lacks. They become NOT VALID,
+ * because their parents were not restored, and are omitted if no such parent exists. If `is_copy` is true, it adds only
+ * those on which erasures depend: they hold the id of an account, and cannot block a deletion. Call it after
+ * kl_catalog_begin. */
+enum kl_rc kl_cat_copy_outside_keys(struct kl_catalog *c, const struct kl_table *t, bool is_copy, struct kl_err *err);
 
 #endif

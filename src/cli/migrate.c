@@ -18,6 +18,7 @@
  * back (migrate_requests.h). If the file may break it, `breaking_at` records that no later than the change itself, so
  * that a release script learns of it even if this process dies. */
 #include "cli/migrate_requests.h"
+#include "cli/migrate_reverted.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -710,7 +711,8 @@ static bool prepare_ledger(struct kl_cli *cli) {
 }
 
 static bool start_runner(struct runner *r) {
-    bool ok = kl_migrations_init(&r->list, r->cli) && prepare_ledger(r->cli) && read_ledger(r);
+    bool ok = kl_migrations_init(&r->list, r->cli) && prepare_ledger(r->cli) &&
+              kl_migrate__check_reverted(r->cli, false) && read_ledger(r);
     if (ok) {
         report_blank(r);
     }
@@ -745,7 +747,16 @@ bool kl_migrate__apply(struct kl_cli *cli, struct kl_migrations *ret_files) {
     return ok;
 }
 
+/* Settles the migrations that a restore has marked, or else the interrupted statement. */
 static bool resolve(struct kl_cli *cli, bool done) {
+    bool was_reverted;
+    if (!prepare_ledger(cli) || !kl_migrate__resolve_reverted(cli, done, &was_reverted)) {
+        return false;
+    }
+    if (was_reverted) {
+        return true;
+    }
+
     struct runner r = {.cli = cli};
     bool ok = start_runner(&r);
     if (ok && (!r.claimed || r.applied >= r.list.n)) {
@@ -810,7 +821,8 @@ static bool show_status(struct kl_cli *cli) {
     struct runner r = {.cli = cli};
     int64_t ledgers = kl_project__execute(
         cli, "SELECT 1 FROM system.tables WHERE namespace_id = 'dba' AND table_name = 'migrations'");
-    bool ok = ledgers >= 0 && kl_migrations_init(&r.list, cli) && (ledgers == 0 || read_ledger(&r));
+    bool ok = ledgers >= 0 && kl_migrations_init(&r.list, cli) &&
+              (ledgers == 0 || (kl_migrate__check_reverted(cli, true) && read_ledger(&r)));
     for (size_t i = 0; ok && i < r.list.n; i++) {
         const struct kl_migration *m = &r.list.files[i];
         if (i == r.applied && (r.steps > 0 || r.claimed)) {

@@ -94,7 +94,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      new NAME           create a file, named by the UTC time\n"
                              "      baseline FILE      mark the files up to FILE as applied; run none of them\n"
                              "      status, --dry-run  list the applied and pending files, and change nothing\n"
-                             "      resolve done|retry skip or repeat an interrupted statement, and continue\n"
+                             "      resolve done|retry skip or repeat an interrupted or reverted change\n"
                              "\n"
                              "kalam allow: write the declared queries to migrations/allowed.sql\n"
                              "\n"

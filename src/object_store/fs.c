@@ -101,6 +101,7 @@ enum kl_rc kl_object_store_create_marker(struct kl_object_store *b, const char *
     if (b->config.type != KL_OBJECT_STORE_FILESYSTEM) {
         return KL_OK;
     }
+    KL_TRY(kl_object_store__check_write(b, err));
     KL_TRY(open_base_unchecked(b, &base, err));
     marker_name(mark, name);
     int fd = openat(base, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);

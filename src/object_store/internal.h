@@ -13,6 +13,7 @@
 
 #include "http/curl/client.h"
 #include "object_store/object_store.h"
+#include "object_store/write_check.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <sys/types.h>
@@ -151,7 +152,13 @@ struct kl_object_store {
     pthread_mutex_t lock;
     char *access_token; /* gcs: cached access token; protected by lock */
     int64_t access_until_ns;
+    kl_object_store_write_check *write_check; /* may be NULL */
+    void *write_check_ctx;
 };
+/* Returns an error if the store's owner forbids changes. */
+static inline enum kl_rc kl_object_store__check_write(const struct kl_object_store *b, struct kl_err *err) {
+    return b->write_check != NULL ? b->write_check(b->write_check_ctx, err) : KL_OK;
+}
 extern const struct kl_object_store__ops kl_object_store__fs, kl_object_store__s3, kl_object_store__gcs,
     kl_object_store__azure;
 

@@ -160,8 +160,14 @@ void kl_object_store_close(struct kl_object_store *b) {
 
 /* ---- writing ---- */
 
+void kl_object_store_set_write_check(struct kl_object_store *b, kl_object_store_write_check *check, void *ctx) {
+    b->write_check = check;
+    b->write_check_ctx = ctx;
+}
+
 static enum kl_rc put(struct kl_object_store *b, const char *path, struct kl_object_store__source s,
     const struct kl_deadline *until, struct kl_err *err) {
+    KL_TRY(kl_object_store__check_write(b, err));
     enum kl_rc rc = check_path(path, false, err);
     if (rc == KL_OK) {
         rc = b->ops->put(b, path, s, until, err);
@@ -213,6 +219,7 @@ enum kl_rc kl_object_store_copy(struct kl_object_store *b, const char *from, con
     if (b->ops->copy == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "a local directory does not support server-side copies");
     }
+    KL_TRY(kl_object_store__check_write(b, err));
     KL_TRY(check_path(from, false, err));
     KL_TRY(check_path(to, false, err));
     KL_TRY(kl_object_store__prefix_error(b, "copy", from, b->ops->copy(b, from, to, until, err), err));
@@ -317,6 +324,7 @@ enum kl_rc kl_object_store_list_directories(struct kl_object_store *b, const cha
 enum kl_rc kl_object_store_delete(
     struct kl_object_store *b, const char *path, const struct kl_deadline *until, struct kl_err *err) {
     KL_ASSERT_MAY_CALL_REMOTE();
+    KL_TRY(kl_object_store__check_write(b, err));
     enum kl_rc rc = check_path(path, false, err);
     if (rc == KL_OK) {
         rc = b->ops->remove(b, path, until, err);
@@ -341,6 +349,7 @@ static enum kl_rc remove_item(void *ctx, const struct kl_object_store_item *item
 enum kl_rc kl_object_store_delete_prefix(struct kl_object_store *b, const char *prefix, uint64_t *ret_deleted,
     const struct kl_deadline *until, struct kl_err *err) {
     KL_ASSERT_MAY_CALL_REMOTE();
+    KL_TRY(kl_object_store__check_write(b, err));
     struct removal r = {.blob = b, .until = until};
     const struct kl_object_store_visitor v = {remove_item, &r};
     enum kl_rc rc =

@@ -22,11 +22,20 @@ static bool read_identity(const char *path, uint64_t *ret) {
     return true;
 }
 
-bool kl_copy_marker_is_copy(const char *path) {
+enum kl_copy_marker kl_copy_marker_read(const char *path) {
     kl_auto_buf text = {0};
     uint64_t actual, recorded;
-    return read_identity(path, &actual) && (kl_file_read(path, MARKER_BYTES_MAX, &text, &(struct kl_err){0}) != KL_OK ||
-                                               !kl_parse_u64(kl_buf_view(&text), &recorded) || recorded != actual);
+    if (!read_identity(path, &actual)) {
+        return KL_COPY_MARKER_ORIGINAL;
+    }
+    if (kl_file_read(path, MARKER_BYTES_MAX, &text, &(struct kl_err){0}) != KL_OK) {
+        return KL_COPY_MARKER_COPIED;
+    }
+    if (text.len == 0) {
+        return KL_COPY_MARKER_EMPTIED;
+    }
+    bool matches = kl_parse_u64(kl_buf_view(&text), &recorded) && recorded == actual;
+    return matches ? KL_COPY_MARKER_ORIGINAL : KL_COPY_MARKER_COPIED;
 }
 
 enum kl_rc kl_copy_marker_write(const char *path, struct kl_err *err) {

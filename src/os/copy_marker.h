@@ -8,8 +8,13 @@
 
 #define KL_COPY_MARKER_FILE "copy-marker" /* its name in a data directory */
 
-/* Returns true if the marker exists, but is not the unmodified file that kl_copy_marker_write has created. */
-bool kl_copy_marker_is_copy(const char *path);
+enum kl_copy_marker {
+    KL_COPY_MARKER_ORIGINAL, /* it is missing, or is the unmodified file that kl_copy_marker_write has created */
+    KL_COPY_MARKER_EMPTIED,  /* an operator has declared that the directory has lost commits */
+    KL_COPY_MARKER_COPIED,
+};
+/* Returns the state of the marker. */
+enum kl_copy_marker kl_copy_marker_read(const char *path);
 /* Replaces the marker atomically with a new file, so that an older marker is a copy even if it overwrites this one. */
 enum kl_rc kl_copy_marker_write(const char *path, struct kl_err *err);
 

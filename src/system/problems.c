@@ -17,6 +17,7 @@
 #include "raft/rejection.h"
 #include "raft/repair.h"
 #include "sql/settings/created_database.h"
+#include "storage/files/copied_directory.h"
 #include "storage/files/corrupt_files.h"
 #include "storage/files/origins.h"
 #include "storage/files/restored_copies.h"
@@ -152,7 +153,8 @@ static const struct {
     [KL_PROBLEM_CRON_FAILED] = {"cron_failed", false,
         "Fix the cause before the job's next run, or deactivate the job with cron.alter_job()."},
     [KL_PROBLEM_BACKUP_LOG_PAUSED] = {"backup_log_paused", false,
-        "The schedule makes a new backup when the moves have ended. CLUSTER STOP REBALANCE ends them now."},
+        "Resume a paused schedule with ALTER BACKUP SCHEDULE. If shards are moving, the log continues after them, and "
+        "CLUSTER STOP REBALANCE ends the moves now."},
     [KL_PROBLEM_BACKUP_LOG_LATE] = {"backup_log_late", true,
         "Check that the schedule's location is reachable and has space. The server's log has the cause."},
     [KL_PROBLEM_REBALANCE_STALLED] = {"rebalance_stalled", false,
@@ -633,20 +635,39 @@ static bool is_log_late(const struct checker *l, const struct kl_backup_schedule
     return knows && s->success_us > 0 && l->now_us - logged_us > LOG_LATE_US;
 }
 
-/* Reports a schedule whose log has ended because shards are moving, or has fallen behind. */
+/* Returns true if the schedule belongs to an original that is declared to be running, as on a test server. */
+static bool runs_elsewhere(const struct checker *l, const struct kl_backup_schedule *s) {
+    kl__auto_inheritance h;
+    (void)kl__inheritance_read(l->engine, &h, &(struct kl_err){0});
+    return kl__schedule_origin(&h, s) == KL__ORIGIN_RUNNING;
+}
+
+/* Reports a schedule WITH LOG whose log has not begun, has ended, or has fallen behind. */
 static void check_backup_log(struct checker *l, const struct kl_backup_schedule *s) {
-    int64_t logged_us = kl__sys_logged_until(l->engine, s);
-    bool is_moving = is_moving_shards(l->engine);
-    if (!s->with_log || s->paused || !(is_moving || is_log_late(l, s, logged_us))) {
+    if (!s->with_log || (s->paused && runs_elsewhere(l, s))) {
         return;
     }
-    kl_buf_printf(&l->message, "Backup schedule %.*s %s", KL_FMT(s->name),
-        is_moving ? "does not log new writes while shards move" : "has not logged the writes of the last 90 seconds");
+    int64_t logged_us = kl__sys_logged_until(l->engine, s);
+    bool is_first_late = s->failures > 0 || l->now_us - (s->run_us != 0 ? s->run_us : s->next_us) > LOG_LATE_US;
+    enum kl_problem_kind kind = KL_PROBLEM_BACKUP_LOG_PAUSED;
+    const char *state;
+    if (s->paused) {
+        state = "is paused, and does not log new writes";
+    } else if (is_moving_shards(l->engine)) {
+        state = "does not log new writes while shards move";
+    } else if (s->success_us == 0 && is_first_late) {
+        state = "has no log until its first backup is complete";
+    } else if (is_log_late(l, s, logged_us)) {
+        kind = KL_PROBLEM_BACKUP_LOG_LATE;
+        state = "has not logged the writes of the last 90 seconds";
+    } else {
+        return;
+    }
+    kl_buf_printf(&l->message, "Backup schedule %.*s %s", KL_FMT(s->name), state);
     kl_buf_puts(&l->page, "backups");
     kl_buf_puts(&l->sql, "SELECT * FROM system.backup_schedules WHERE name = ");
     kl_text_to_sql(s->name, &l->sql);
-    report(
-        l, is_moving ? KL_PROBLEM_BACKUP_LOG_PAUSED : KL_PROBLEM_BACKUP_LOG_LATE, s->name, is_moving ? 0 : logged_us);
+    report(l, kind, s->name, kind == KL_PROBLEM_BACKUP_LOG_LATE ? logged_us : 0);
 }
 
 /* Reports a backup schedule whose last run failed, or that is overdue and not paused. A run in progress is
@@ -656,7 +677,9 @@ static enum kl_rc check_schedule(void *ctx, const struct kl_backup_schedule *s, 
     int64_t newest_us = s->success_us > 0 ? s->success_us : s->created_us;
     bool old = l->now_us - newest_us > 2 * s->every_us + LATE_US, late = l->now_us - s->next_us > LATE_US;
     bool is_overdue = s->run_us > 0 ? l->now_us - s->run_us > s->every_us + LATE_US : old || late;
-    (void)err;
+    if (kl__copied_shares(l->engine, KL__INHERITED_SCHEDULE, s->name)) { /* check_copied_directory reports it */
+        return KL_OK;
+    }
     l->has_schedule = l->has_schedule || !s->paused;
     check_backup_log(l, s);
     if (s->failures == 0 && (s->paused || !is_overdue)) {
@@ -1127,6 +1150,23 @@ static void check_origins(struct checker *l) {
     }
 }
 
+/* Reports a copy of a data directory until an administrator has declared whether its original still runs. */
+static void check_copied_directory(struct checker *l) {
+    kl_auto_buf locations = {0};
+    const struct kl__origin origin = kl__copied_origin(l->engine, &locations);
+    if (origin.state != KL__ORIGIN_UNDECIDED) {
+        return;
+    }
+    kl_buf_puts(&l->message, "The data directory is a copy, so the original's backup schedules do not run");
+    if (locations.len > 0) {
+        kl_buf_printf(&l->message, ", and these locations are read-only: %.*s", KL_FMT(kl_buf_view(&locations)));
+    }
+    kl_buf_puts(&l->page, "storage");
+    kl_buf_puts(&l->sql, "SELECT * FROM system.storages");
+    kl_autofree char *id = kl_xprintf("%016llx", (unsigned long long)origin.id);
+    report(l, KL_PROBLEM_INHERITED, kl_slice_str(id), origin.since_us);
+}
+
 static void check_dropped_copy(struct checker *l) {
     if (kl__copy_is_dropped(l->engine)) {
         kl_buf_puts(&l->message, "This database was dropped with DROP RESTORED COPY, and cannot keep new data");
@@ -1181,6 +1221,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
         check_backups(&l, backup_us);
         check_erasures(&l);
         check_origins(&l);
+        check_copied_directory(&l);
         check_dropped_copy(&l);
         check_numeric_codes(&l);
         kl__restored_copies_each(e, report_restored_copy, &l);

@@ -3,6 +3,7 @@
 #include "modules/encryption/encryption.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
+#include "storage/files/copied_directory.h"
 #include "system/state.h"
 #include "system/system_internal.h"
 
@@ -56,12 +57,13 @@ static enum kl_rc schedule_row(void *ctx, const struct kl_backup_schedule *s, st
     } else {
         kl__sys_null(r, KL_T_INT);
     }
-    if (s->run_us != 0) {
+    bool is_shared = kl__copied_shares(r->engine, KL__INHERITED_SCHEDULE, s->name), is_paused = s->paused || is_shared;
+    if (s->run_us != 0 && !is_shared) {
         kl__sys_text(r, "running");
     } else {
-        kl__sys_text(r, s->paused ? "paused" : "active");
+        kl__sys_text(r, is_paused ? "paused" : "active");
     }
-    kl__sys_time(r, s->paused ? 0 : s->next_us);
+    kl__sys_time(r, is_paused ? 0 : s->next_us);
     kl__sys_time(r, s->success_us);
     put_newest(r, s);
     kl__sys_optional(r, KL_T_TEXT, s->error);

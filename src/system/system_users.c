@@ -5,6 +5,7 @@
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/erasure/notes.h"
 #include "modules/users/export/files.h"
+#include "storage/files/copied_directory.h"
 #include "storage/files/origins.h"
 #include "storage/files/restored_copies.h"
 #include "storage/quota/quota.h"
@@ -293,6 +294,7 @@ static void append_inherited(struct kl_engine *e, struct kl_buf *list) {
     kl_auto_buf locations = {0};
     (void)kl__inheritance_read(e, &h, &(struct kl_err){0});
     kl__inheritance_put_pending(&h, 0, &locations);
+    (void)kl__copied_origin(e, &locations);
     if (locations.len > 0) {
         kl_buf_printf(list, "%s%.*s (inherited, and the original database may still use them)",
             list->len > 0 ? KL__ERASURE_SEPARATOR : "", KL_FMT(kl_buf_view(&locations)));

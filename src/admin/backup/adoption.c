@@ -11,6 +11,7 @@
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
 #include "storage/files/adopted_files.h"
+#include "storage/files/copied_directory.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -37,6 +38,19 @@ static enum kl_rc set_state(
     struct state_change x = {.origin = origin};
     x.origin.state = state;
     kl__awaited_init(&x.awaited, e, KL_SHARD_META, apply_state);
+    return kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);
+}
+
+static enum kl_rc apply_copy_state(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    return kl__copied_declare(
+        s->batch, kl__origin_is_gone(&KL_CONTAINER_OF(c, struct state_change, awaited.cmd)->origin), &c->err);
+}
+
+/* Commits the declaration about the original of a copied data directory. It needs no job, because this database has
+ * records of the files, and its erasures keep retrying until they can delete them. */
+static enum kl_rc set_copy_state(struct kl_engine *e, enum kl__origin_state state, struct kl_err *err) {
+    struct state_change x = {.origin.state = state};
+    kl__awaited_init(&x.awaited, e, KL_SHARD_META, apply_copy_state);
     return kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);
 }
 
@@ -179,7 +193,7 @@ static enum kl_rc choose_origin(
     if (n_named == 0) {
         return kl_fail(err, KL_E_EXEC, "this database has inherited no location from another one");
     }
-    kl_fail(err, KL_E_EXEC, "this database has restored backups of several others: %.*s", KL_FMT(kl_buf_view(&ids)));
+    kl_fail(err, KL_E_EXEC, "this database has several originals: %.*s", KL_FMT(kl_buf_view(&ids)));
     kl_err_hint(err, "Write the id after ORIGINAL. system.problems shows the locations of each undecided one.");
     return KL_E_EXEC;
 }
@@ -191,6 +205,11 @@ static enum kl_rc alter_original(struct kl__ddl *d, struct kl_err *err) {
     kl__auto_inheritance h;
     struct kl__origin origin = {0};
     KL_TRY(kl__inheritance_read(e, &h, err));
+    const struct kl__origin copied = kl__copied_origin(e, NULL);
+    if (copied.id != 0) {
+        KL_GROW(h.all, h.capacity, h.n + 1);
+        h.all[h.n++] = (struct kl__inherited){.origin = copied, .kind = KL__INHERITED_STORAGE};
+    }
     KL_TRY(choose_origin(&h, plan->name, &origin, err));
     char id[ID_BYTES], job[KL__JOB_ID_BYTES];
     snprintf(id, sizeof(id), "%016" PRIx64, origin.id);
@@ -207,6 +226,13 @@ static enum kl_rc alter_original(struct kl__ddl *d, struct kl_err *err) {
     struct kl__audit_entry audit;
     kl__audit_of(plan, &d->stmt->session, d->run->request->arena, &audit);
     KL_TRY(kl__audit_sync(e, &audit, err));
+    if (origin.id == copied.id) {
+        bool is_gone = plan->kind == KL_PLAN_ORIGINAL_IS_GONE;
+        KL_TRY(set_copy_state(e, is_gone ? KL__ORIGIN_ADOPTED : KL__ORIGIN_RUNNING, err));
+        kl__ddl_set_message(
+            d, "The locations of original database '%s' %s", id, is_gone ? "were adopted" : "will not be changed");
+        return KL_OK;
+    }
     if (plan->kind == KL_PLAN_ORIGINAL_IS_RUNNING) {
         uint64_t own_id;
         KL_TRY(kl__database_id(e, &own_id, err));

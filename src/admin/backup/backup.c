@@ -16,11 +16,13 @@
 #include "admin/backup/origin.h"
 #include "admin/backup/parts.h"
 #include "admin/backup/schedule.h"
+#include "admin/backup/signing_secret.h"
 #include "admin/state.h"
 #include "modules/connectors/connector.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "modules/users/reserved_names.h"
+#include "storage/files/copied_directory.h"
 #include "storage/jobs/backfill_record.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/closed_tables.h"
@@ -335,6 +337,7 @@ static enum kl_rc write_files(void *ctx, struct kl_err *err) {
         .only_namespace = j->subject.ns.len > 0 ? kl_arena_dup(&j->arena, j->subject.ns).ptr : NULL,
         .users = j->subject.users.len > 0 ? kl_arena_dup(&j->arena, j->subject.users).ptr : NULL,
         .job = kl__job_id(j->job),
+        .signing_digest = kl__backup_signing_digest(j->run.engine),
         .position = j->at.position,
         .log_id = j->at.log_id,
         .group = kl__own_group(j->run.engine),
@@ -527,6 +530,11 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
     wait_for_former_leader(&j);
     if (was_completed(&j, j.rules)) {
         return KL_OK;
+    }
+    if (kl__backup_is_scheduled(j.subject.path)) { /* the data directory may have been copied during this job */
+        const char *slash = strrchr(j.subject.path, '/'), *name = slash != NULL ? slash + 1 : j.subject.path;
+        const struct kl_slice schedule = kl_slice(name, strlen(name) - strlen(KL__BACKUP_STAMP));
+        KL_TRY(kl__copied_check(e, KL__INHERITED_SCHEDULE, schedule, err));
     }
 
     e->admin->is_starting_backup = true;

@@ -3,6 +3,7 @@
 #include "admin/backup/backup.h"
 #include "admin/backup/encrypt.h"
 #include "admin/backup/listing.h"
+#include "admin/backup/log_end.h"
 #include "admin/state.h"
 #include "ddl/ddl.h"
 #include "storage/writer/shard_map.h"
@@ -19,7 +20,7 @@
 /* Returns the namespace that the backup must contain, or an empty slice. The log may have created the namespace of a
  * point-in-time restore, so only its job can check that. */
 static struct kl_slice required_namespace(const struct kl_plan *p, struct kl_slice ns) {
-    return p->restore_time_us == 0 ? ns : KL_SLICE_NONE;
+    return p->restore_time_us <= 0 ? ns : KL_SLICE_NONE;
 }
 
 /* Resolves the location in a KEYRING clause. The result is empty if the statement has none. */
@@ -45,6 +46,21 @@ static enum kl_rc find_backup(
     }
     kl_pool_wait_begin();
     enum kl_rc rc = kl__backups_find_newest(d, rules, ret, err);
+    kl_pool_wait_end();
+    return rc;
+}
+
+/* Checks the backup of a restore, and that the statement says whether to replay its log. */
+static enum kl_rc check_restore(struct kl__ddl *d, const struct kl_backup_rules *rules, const char *path,
+    struct kl_slice ns, bool has_keyring, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    KL_TRY(kl__backup_check_source(d->run->engine, rules, path, required_namespace(p, ns), has_keyring, err));
+    if (p->restore_time_us != 0) {
+        return KL_OK;
+    }
+    const struct kl_deadline until = {d->run->ctx.until.deadline_ns, &d->run->request->cancelled};
+    kl_pool_wait_begin();
+    enum kl_rc rc = kl__backup_check_no_log(d->run->engine, rules, path, until, err);
     kl_pool_wait_end();
     return rc;
 }
@@ -118,8 +134,7 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
         KL_TRY(kl__backup_require_keyring(d->run->engine, err));
         KL_TRY(check_target(d->run->engine, &location->rules, path, err));
     } else {
-        KL_TRY(kl__backup_check_source(
-            d->run->engine, &location->rules, path, required_namespace(p, p->name), keyring[0] != '\0', err));
+        KL_TRY(check_restore(d, &location->rules, path, p->name, keyring[0] != '\0', err));
     }
     const struct kl__backup_request request = {.action = backup ? KL__BACKUP_WRITE : KL__BACKUP_RESTORE,
         .restore_time_us = p->restore_time_us,
@@ -152,8 +167,7 @@ static enum kl_rc start_table_job(struct kl__ddl *d, const struct kl__backup_loc
     char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
     KL_TRY(find_keyring(d, &location->rules, keyring, err));
     KL_TRY(find_backup(d, &location->rules, path, err));
-    const struct kl_slice ns = required_namespace(d->stmt->bound.plan, t->ns);
-    KL_TRY(kl__backup_check_source(d->run->engine, &location->rules, path, ns, keyring[0] != '\0', err));
+    KL_TRY(check_restore(d, &location->rules, path, t->ns, keyring[0] != '\0', err));
     KL_TRY(kl__restore_table_submit(d->run->engine, d->stmt->bound.plan, path, keyring, id, err));
     KL_TRY(kl__run_add_job(d->run, id, err));
     kl__ddl_set_message(d, "%s restore started from '%.400s'. Job ID: %s", what, path, id);

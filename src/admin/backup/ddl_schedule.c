@@ -3,6 +3,7 @@
 #include "admin/backup/origin.h"
 #include "admin/backup/schedule.h"
 #include "ddl/ddl.h"
+#include "storage/files/copied_directory.h"
 
 #include <stdlib.h>
 
@@ -110,13 +111,18 @@ static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
     struct kl_backup_schedule s;
     int64_t now_us = kl_clock_wall_us();
     KL_TRY(kl_backup_schedule_get(d->change.batch, plan->name, &kl__writer_current()->scratch, &s, err));
+    if (plan->schedule_change != KL_SCHEDULE_PAUSE) {
+        KL_TRY(kl__copied_check(d->run->engine, KL__INHERITED_SCHEDULE, s.name, err));
+    }
     switch (plan->schedule_change) {
     case KL_SCHEDULE_PAUSE:
         s.paused = true;
         kl__ddl_set_message(d, "Backup schedule '%.*s' paused", KL_FMT(s.name));
         break;
     case KL_SCHEDULE_RESUME:
-        s.next_us = s.paused ? kl__schedule_after(&s, now_us) : s.next_us;
+        if (s.paused) { /* after a recovery, no backup has this server's data */
+            s.next_us = s.success_us == 0 ? now_us : kl__schedule_after(&s, now_us);
+        }
         s.paused = false;
         kl__ddl_set_message(d, "Backup schedule '%.*s' resumed", KL_FMT(s.name));
         break;

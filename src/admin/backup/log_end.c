@@ -2,6 +2,7 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"
 #include "admin/backup/parts.h"
+#include "admin/backup/schedule.h"
 
 #include <stdlib.h>
 
@@ -73,6 +74,45 @@ enum kl_rc kl__backup_log_end(struct kl_engine *e, const char *location, const s
     return KL_OK;
 }
 
+enum kl_rc kl__backup_check_no_log(struct kl_engine *e, const struct kl_backup_rules *rules, const char *location,
+    struct kl_deadline until, struct kl_err *err) {
+    if (kl__backup_in_progress(e, location)) {
+        return KL_OK;
+    }
+    if (kl__backup_is_scheduled(location)) {
+        kl__log_readers_flush(e); /* this server may still buffer the whole log */
+    }
+
+    kl_autofree char *stage = kl__log_temp_path(e);
+    struct kl_backup *b = NULL;
+    int64_t end_us = 0;
+    enum kl_rc rc = kl__backup_open(e, rules, location, stage, &b, err);
+    bool is_open = rc == KL_OK;
+    if (is_open) { /* the logs of parts cannot be replayed without the main one */
+        rc = find_end(e, location, b, until, &end_us, err);
+    }
+    kl_backup_close(b);
+    kl_dir_remove(stage);
+    if (rc == KL_OK && end_us == 0) {
+        return KL_OK;
+    }
+
+    if (rc == KL_OK) {
+        kl_auto_buf time = {0};
+        kl_rfc3339(&time, end_us);
+        rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "the backup has a log of the changes up to %.*s, so the restore needs a target",
+            KL_FMT(kl_buf_view(&time)));
+    } else if (rc == KL_E_CORRUPT) { /* it is not this server's data that is corrupt */
+        rc = err->rc = KL_E_EXEC;
+    }
+    if (is_open) {
+        kl_err_hint(err, "Add TO LATEST to replay the whole log, TO TIMESTAMP 'time' to replay a part, or WITHOUT LOG "
+                         "to discard the changes since the backup.");
+    }
+    return rc;
+}
+
 static void report_time(const struct kl__restore_run *run, const char *before, int64_t us, const char *after) {
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf time = {0};
     kl_rfc3339(&time, us);
@@ -81,7 +121,7 @@ static void report_time(const struct kl__restore_run *run, const char *before, i
 
 void kl__restore_report_log(const struct kl__restore_run *run, bool is_latest) {
     bool has_replayed = run->restore_time_us != 0;
-    if (run->backup == NULL || (has_replayed && !is_latest)) {
+    if (run->backup == NULL || !is_latest) {
         return;
     }
     if (has_replayed) {
@@ -92,8 +132,7 @@ void kl__restore_report_log(const struct kl__restore_run *run, bool is_latest) {
     struct kl_err err = {0};
     const struct kl_deadline until = {.cancelled = run->stop};
     if (find_ends(run->engine, run->location, run->backup, until, &ends, &err) != KL_OK) {
-        kl__job_add_message(run->job, "warning: the backup's log %s: %s",
-            has_replayed ? "can no longer be read" : "was not used, and cannot be read", err.msg);
+        kl__job_add_message(run->job, "warning: the backup's log can no longer be read: %s", err.msg);
         return;
     }
 
@@ -101,13 +140,8 @@ void kl__restore_report_log(const struct kl__restore_run *run, bool is_latest) {
         kl_autofree char *cause = kl_xprintf(" cannot be used, because that of group %u %s", ends.first_group,
             ends.first_us == 0 ? "is missing" : "ends earlier");
         report_time(run, "warning: the logs up to", ends.last_us, cause);
-    } else if (is_latest && !has_replayed) {
+    } else if (!has_replayed) {
         report_time(
             run, "warning: no log continues the backup, which was taken at", kl_backup_info(run->backup)->taken_us, "");
-    }
-    if (!is_latest && ends.first_us != 0) {
-        /* A second restore would keep the topics, accounts and tokens that this one has created. */
-        report_time(run, "warning: the backup's log up to", ends.first_us,
-            " was not used (add TO LATEST to replay it; to recover a lost server, start again with an empty one)");
     }
 }

@@ -24,6 +24,7 @@
 #include "commit/filter.h"
 #include "kv/scrub.h"
 #include "raft/history.h"
+#include "storage/files/copied_directory.h"
 #include "storage/jobs/backfill_record.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/cursors.h"
@@ -560,7 +561,8 @@ static uint64_t first_needed(const struct pass *p, const struct reader *r, const
 static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct pass *p = ctx;
     struct kl_err cause;
-    if (!s->with_log || s->paused || kl_deadline_status(&p->until) != KL_OK) {
+    if (!s->with_log || s->paused || kl_deadline_status(&p->until) != KL_OK ||
+        kl__copied_shares(p->engine, KL__INHERITED_SCHEDULE, s->name)) {
         return KL_OK;
     }
     struct reader *r = find_reader(p->engine->admin->log_readers, s);

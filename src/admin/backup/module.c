@@ -8,6 +8,7 @@
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
+#include "storage/files/copied_directory.h"
 #include "storage/files/origins.h"
 
 #include <stdlib.h>
@@ -27,6 +28,10 @@ static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
     if (kl__copy_is_dropped(e)) {
         kl_log_warn("backup", "this database was dropped with DROP RESTORED COPY: do not write to it, repeat the "
                               "statement if it was interrupted, and delete the data directory");
+    }
+    if (kl__copied_origin(e, NULL).state == KL__ORIGIN_UNDECIDED) {
+        kl_log_warn("backup", "the data directory is a copy, so its backup schedules do not run, and the storages and "
+                              "the keyring outside it are read-only until ALTER ORIGINAL IS GONE");
     }
     return KL_OK;
 }

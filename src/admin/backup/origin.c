@@ -1,6 +1,7 @@
 #include "admin/backup/origin.h"
 #include "admin/backup/schedule.h"
 #include "ddl/change.h"
+#include "storage/files/copied_directory.h"
 #include "storage/rpc/peers.h"
 #include "storage/writer/identity_keys.h"
 
@@ -348,6 +349,7 @@ static enum kl_rc note_newest(void *ctx, int64_t at_us, const struct kl__backup_
 
 enum kl_rc kl__schedule_check_own(
     struct kl_engine *e, const struct kl_backup_schedule *s, const struct kl_deadline *until, struct kl_err *err) {
+    KL_TRY(kl__copied_check(e, KL__INHERITED_SCHEDULE, s->name, err));
     kl__auto_inheritance h;
     KL_TRY(kl__inheritance_read(e, &h, err));
     char directory[KL__OWN_DIRECTORY_BYTES];

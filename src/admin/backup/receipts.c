@@ -7,6 +7,7 @@
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
 #include "modules/state.h"
+#include "storage/files/copied_directory.h"
 #include "storage/files/origins.h"
 #include "storage/rpc/peers.h"
 #include "storage/writer/erased.h"
@@ -126,7 +127,8 @@ static enum kl_rc write_file(const struct update *u, const struct kl_backup_sche
 /* Returns true if the schedule receives the receipts. An adopted one does so even before it is resumed, because the
  * original's backups are there. A schedule whose original may still run cannot be resumed. */
 static bool is_active(const struct update *u, const struct kl_backup_schedule *s) {
-    return s->location.len > 0 && (!s->paused || kl__schedule_origin(u->inheritance, s) == KL__ORIGIN_ADOPTED);
+    return s->location.len > 0 && (!s->paused || kl__schedule_origin(u->inheritance, s) == KL__ORIGIN_ADOPTED) &&
+           !kl__copied_shares(u->engine, KL__INHERITED_SCHEDULE, s->name);
 }
 
 static enum kl_rc update_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {

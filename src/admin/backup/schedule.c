@@ -3,6 +3,7 @@
 #include "admin/backup/schedule.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/peer.h"
+#include "storage/files/copied_directory.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdio.h>
@@ -340,8 +341,10 @@ static enum kl_rc start_if_due(struct poll_state *p, const struct kl_backup_sche
         c.set = set_next;
         return change_schedule(p->engine, &c, err);
     }
-    bool same_name = p->now_us / KL_US_PER_SEC == s->success_us / KL_US_PER_SEC;
-    if (s->next_us > p->now_us || same_name) {
+    int64_t newest_us = KL_MAX(s->success_us, s->n_backups > 0 ? s->backups[s->n_backups - 1].at_us : 0);
+    bool same_name = p->now_us / KL_US_PER_SEC == newest_us / KL_US_PER_SEC;
+    bool needs_base = s->with_log && s->success_us == 0 && s->failures == 0; /* a log continues a backup */
+    if ((s->next_us > p->now_us && !needs_base) || same_name) {
         return KL_OK;
     }
     KL_TRY(change_schedule(p->engine, &c, err));
@@ -357,6 +360,9 @@ static enum kl_rc start_if_due(struct poll_state *p, const struct kl_backup_sche
 static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct poll_state *p = ctx;
     enum kl_rc rc = KL_OK;
+    if (kl__copied_shares(p->engine, KL__INHERITED_SCHEDULE, s->name)) {
+        return KL_OK;
+    }
     if (s->run_us != 0) {
         rc = check_run(p, s, err);
     } else if (!s->paused) {
@@ -475,6 +481,9 @@ static enum kl_rc remove_oldest(struct cleanup *c, struct kl_arena *arena, struc
     c->found = false;
     kl_arena_reset(arena);
     KL_TRY(kl_backup_schedules_each(c->engine->options.store, NULL, arena, find_schedule, c, err));
+    if (c->found && kl__copied_shares(c->engine, KL__INHERITED_SCHEDULE, s->name)) {
+        return KL_E_END;
+    }
     if (!c->found || s->keep == 0 || count_retained(s, c->skipped) <= s->keep) {
         return KL_E_END;
     }

@@ -205,7 +205,7 @@ static void put_restore_time(struct kl_buf *out, int64_t us) {
     struct kl_buf timestamp = {0};
     if (us == KL_RESTORE_LATEST) {
         put_member(out, "to", KL_S("latest"));
-    } else if (us != 0) {
+    } else if (us > 0) {
         kl_rfc3339(&timestamp, us);
         put_member(out, "to", kl_buf_view(&timestamp));
     }
@@ -225,7 +225,7 @@ enum kl_rc kl__backup_submit(
     struct kl_engine *e, const struct kl__backup_request *o, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
     struct kl_buf parameters = {0};
     char key[KL__BACKUP_KEY_BYTES], timestamp[24] = "";
-    if (o->restore_time_us != 0) {
+    if (o->restore_time_us > 0) {
         snprintf(timestamp, sizeof(timestamp), "@%lld", (long long)o->restore_time_us);
     }
     char *subject = o->users.len > 0 ? kl_xprintf("=%.*s\n%s", KL_FMT(o->users), o->path)
@@ -264,8 +264,8 @@ enum kl_rc kl__restore_table_submit(struct kl_engine *e, const struct kl_plan *p
     const struct kl_plan_restore_table *t = p->restore_table;
     char *table = t->name.len > 0 ? kl_xprintf("%.*s.%.*s", KL_FMT(t->ns), KL_FMT(t->name)) : kl_xstrdup("");
     char *into = t->into_name.len > 0 ? kl_xprintf("%.*s.%.*s", KL_FMT(t->into_ns), KL_FMT(t->into_name)) : NULL;
-    char *subject = kl_xprintf(
-        "%s@%lld\n%s\n%.*s\n%s", table, (long long)p->restore_time_us, into != NULL ? into : "", KL_FMT(t->user), path);
+    char *subject = kl_xprintf("%s@%lld\n%s\n%.*s\n%s", table, (long long)KL_MAX(p->restore_time_us, 0),
+        into != NULL ? into : "", KL_FMT(t->user), path);
     struct kl_buf parameters = {0};
     kl_buf_putc(&parameters, '{');
     put_member(&parameters, "path", kl_slice_str(path));

@@ -2,6 +2,7 @@
 #include "modules/users/keyring.h"
 #include "modules/state.h"
 #include "raft/members.h"
+#include "storage/files/copied_directory.h"
 #include "storage/files/storages.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/rpc/peers.h"
@@ -140,13 +141,18 @@ static enum kl_rc check_leader(struct kl_engine *e, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc dir_put(struct dir *d, uint64_t id, const char *suffix, struct kl_slice bytes, struct kl_err *err) {
+static enum kl_rc check_write(const struct dir *d, struct kl_err *err) {
     KL_TRY(check_leader(d->engine, err));
+    return kl__copied_check(d->engine, KL__INHERITED_KEYRING, kl_slice_str(d->location), err);
+}
+
+static enum kl_rc dir_put(struct dir *d, uint64_t id, const char *suffix, struct kl_slice bytes, struct kl_err *err) {
+    KL_TRY(check_write(d, err));
     return kl_object_store_put(d->blob, path_of(d, id, suffix), bytes, next_deadline(d), err);
 }
 
 static enum kl_rc dir_delete(struct dir *d, uint64_t id, const char *suffix, struct kl_err *err) {
-    KL_TRY(check_leader(d->engine, err));
+    KL_TRY(check_write(d, err));
     return kl_object_store_delete(d->blob, path_of(d, id, suffix), next_deadline(d), err);
 }
 
@@ -397,8 +403,10 @@ static enum kl_rc set_locked(struct kl__keyring *k, struct kl__keyring_change *c
     KL_TRY(dir_put(&d, root, ".root", kl_buf_view(&wrapped), err));
 
     /* The location is committed before it receives a page, so that a crash leaves no keys that erasures would miss. The
-     * old copy is deleted only when the new one is complete. */
-    if (moves) {
+     * old copy is deleted only when the new one is complete, and never by a copy of the data directory. */
+    if (moves && kl__copied_shares(k->engine, KL__INHERITED_KEYRING, kl_slice_str(at.current))) {
+        kl_fail(&change->warning, KL_E_IO, "the original database's keyring in %s was not deleted", at.current);
+    } else if (moves) {
         memcpy(at.previous, at.current, sizeof(at.previous));
     }
     snprintf(at.current, sizeof(at.current), "%s", change->location);

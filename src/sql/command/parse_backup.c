@@ -1,14 +1,15 @@
 /* Parses BACKUP DATABASE [ns] TO location, BACKUP USER 'pattern' TO location, and the statements that restore rows:
  *
- *   RESTORE DATABASE [ns] FROM source [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
- *   RESTORE TABLE t [FOR USER 'x'] FROM source [TO {LATEST | TIMESTAMP '...'}] [KEYRING location] [INTO t2]
- *   RESTORE USER 'x' FROM source [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
- *   RESTORE SHARDS FROM source [TO {LATEST | TIMESTAMP '...'}] [KEYRING location]
+ *   RESTORE DATABASE [ns] FROM source [target] [KEYRING location]
+ *   RESTORE TABLE t [FOR USER 'x'] FROM source [target] [KEYRING location] [INTO t2]
+ *   RESTORE USER 'x' FROM source [target] [KEYRING location]
+ *   RESTORE SHARDS FROM source [target] [KEYRING location]
  *
  * It also parses SHOW BACKUPS IN location, VERIFY BACKUP FROM source [KEYRING location], and
  * ALTER ENCRYPTION SET KEYRING TO location [REPLACE].
  *
- * A location is either 'path' or STORAGE 'id' 'path'. A source is [SCHEDULE name IN] location. */
+ * A location is either 'path' or STORAGE 'id' 'path'. A source is [SCHEDULE name IN] location. A target is
+ * TO LATEST, TO TIMESTAMP '...' or WITHOUT LOG. */
 #include "sql/command/parse.h"
 #include "sql/plan/restore.h"
 
@@ -41,12 +42,16 @@ static enum kl_rc take_location(struct kl_parser *p, struct kl_slice *ret) {
 
 enum kl_rc kl_sql__take_backup_location(struct kl_parser *p) { return take_location(p, &p->plan->text); }
 
-/* Consumes an optional TO LATEST or TO TIMESTAMP clause, and stores the time in the plan. It must be in the past. */
+/* Consumes an optional target, and stores the time in the plan. It must be in the past. */
 static enum kl_rc take_restore_time(struct kl_parser *p) {
     struct kl_slice text;
     struct kl_val v;
     if (kl_sql__take(p, "to latest")) {
         p->plan->restore_time_us = KL_RESTORE_LATEST;
+        return KL_OK;
+    }
+    if (kl_sql__take(p, "without log")) {
+        p->plan->restore_time_us = KL_RESTORE_WITHOUT_LOG;
         return KL_OK;
     }
     if (!kl_sql__take(p, "to timestamp")) {

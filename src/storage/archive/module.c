@@ -1,6 +1,7 @@
 /* The module descriptor of archived rows, their storages, and the removal of old rows. */
 #include "storage/writer/module.h"
 #include "storage/archive/archive.h"
+#include "storage/files/copied_directory.h"
 #include "storage/files/corrupt_files.h"
 #include "storage/files/garbage.h"
 #include "storage/files/storages.h"
@@ -26,7 +27,7 @@ static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
         kl__timer_add(e, (struct kl__timer_spec){"flush policies", kl__flush_check, e->options.flush_check_ms,
                              e->options.flush_check_ms, KL__ON_LEADER, KL__BACKGROUND_THREAD});
     }
-    KL_TRY(kl__cursors_start(e, err));
+    KL_TRY(kl__cursors_start(e, kl__copied_describe, err));
     return kl__retention_load(e, err);
 }
 

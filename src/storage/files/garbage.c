@@ -16,6 +16,7 @@
  *   Value:  version u8 (1) | storage id, 0 | path, 0 */
 #include "storage/files/garbage.h"
 #include "kv/scrub.h"
+#include "storage/files/copied_directory.h"
 #include "storage/files/pinned_paths.h"
 #include "storage/files/replicas.h"
 #include "storage/rpc/group_requests.h"
@@ -199,9 +200,17 @@ static bool record_removal(struct sweep *s, struct kl_slice key, uint64_t done) 
     return all;
 }
 
+/* Returns true if the original of this data directory may still read the storage's files. */
+static bool is_shared_with_original(struct kl_engine *e, const char *storage_id) {
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(storage_id));
+    return s != NULL && kl__copied_shares(e, KL__INHERITED_STORAGE, kl_slice_str(kl__storage_base(e, s)));
+}
+
 /* Builds, in the arena, the list of garbage files that this sweep should remove. */
 static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct file **ret, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(s->engine->options.store, KL_META_GARBAGE, NULL);
+    const bool is_copy = kl__copied_origin(s->engine, NULL).id != 0;
     *ret = NULL;
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct file seen;
@@ -210,7 +219,8 @@ static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct fil
             continue;
         }
         if (!kl__serves_shard(s->engine, kl_placement(KL_CF_META, kl_iter_key(it)).shard) ||
-            kl__archive_is_pinned(s->engine, kl_slice_str(seen.path))) {
+            kl__archive_is_pinned(s->engine, kl_slice_str(seen.path)) ||
+            (is_copy && is_shared_with_original(s->engine, seen.storage_id))) {
             continue;
         }
         if (waits_for_offline_node(s, kl_iter_key(it))) {

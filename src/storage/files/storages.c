@@ -1,6 +1,8 @@
 /* Manages open storages, computes the paths of a partition's files, and serializes writes and removals of each path. */
 #include "storage/files/storages.h"
 #include "catalog/tag_map.h"
+#include "object_store/write_check.h"
+#include "storage/files/copied_directory.h"
 #include "storage/files/lost_files.h"
 #include "storage/files/origins.h"
 #include "storage/files/pinned_paths.h"
@@ -15,6 +17,8 @@
 #define KEY_BYTES 80
 
 struct kl__open_storage {
+    struct kl_engine *engine;
+    char *base;                    /* the directory or URL */
     struct kl__open_storage *next; /* this and all following fields are protected by the registry's lock */
     char *id;
     int64_t updated_us; /* modification time of the storage's definition when it was opened */
@@ -164,6 +168,7 @@ static void release_storage(struct kl__archive *a, struct kl__open_storage *s) {
     *at = s->next;
     kl_object_store_close(s->blob);
     free(s->id);
+    free(s->base);
     free(s);
 }
 
@@ -185,6 +190,11 @@ static struct kl__open_storage *find_storage(struct kl__archive *a, const struct
     return NULL;
 }
 
+static enum kl_rc check_write(void *ctx, struct kl_err *err) {
+    const struct kl__open_storage *o = ctx;
+    return kl__copied_check(o->engine, KL__INHERITED_STORAGE, kl_slice_str(o->base), err);
+}
+
 enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open_storage **ret, struct kl_err *err) {
     struct kl__archive *a = e->archive.cold->archive;
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
@@ -197,8 +207,16 @@ enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open
         rc = open_blob(e, s, &blob, err);
         if (rc == KL_OK) {
             o = kl_xcalloc(1, sizeof(*o));
-            *o = (struct kl__open_storage){
-                a->open, kl_xstrdup(id), s->updated_us, 2, true, blob, kl__storage_is_directory(e, s), false};
+            *o = (struct kl__open_storage){.engine = e,
+                .base = kl_xstrdup(kl__storage_base(e, s)),
+                .next = a->open,
+                .id = kl_xstrdup(id),
+                .updated_us = s->updated_us,
+                .refs = 2,
+                .current = true,
+                .blob = blob,
+                .is_filesystem = kl__storage_is_directory(e, s)};
+            kl_object_store_set_write_check(blob, check_write, o);
             a->open = o;
         }
     }

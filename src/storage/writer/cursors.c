@@ -272,8 +272,11 @@ static enum kl_rc read_gaps(struct kl_engine *e, struct kl_snapshot *snap, struc
     return KL_OK;
 }
 
-/* Records that another server may have this database's id, if it has one yet. */
-static enum kl_rc mark_copied_id(struct kl_batch *batch, struct kl_err *err) {
+/* Stores the copy's record unless it is empty, and records that another server may have this database's id. */
+static enum kl_rc mark_copy(struct kl_batch *batch, struct kl_slice record, struct kl_err *err) {
+    if (record.len > 0) {
+        kl_batch_put(batch, KL_CF_META, KL__COPIED_DIRECTORY_KEY, record);
+    }
     kl_auto_buf id = {0};
     enum kl_rc rc = kl_batch_get(batch, KL_CF_META, KL__DATABASE_ID_KEY, &id, err);
     if (rc == KL_OK) {
@@ -284,7 +287,7 @@ static enum kl_rc mark_copied_id(struct kl_batch *batch, struct kl_err *err) {
 
 /* Commits the gaps with a sync, which also makes all earlier commits durable. The ids of later runs exceed `seq`. */
 static enum kl_rc commit_gaps(
-    struct kl_engine *e, const struct gaps *g, int64_t seq, bool is_copy, struct kl_err *err) {
+    struct kl_engine *e, const struct gaps *g, int64_t seq, const struct kl_slice *copy, struct kl_err *err) {
     char key[KEY_BYTES];
     kl_auto_buf value = {0};
     kl_buf_u8(&value, 1);
@@ -297,7 +300,7 @@ static enum kl_rc commit_gaps(
     KL_ASSERT(!value.failed);
     kl_auto_batch *batch = kl_batch_new(e->options.store);
     kl_batch_put(batch, KL_CF_META, record_key(GAPS, 0, key), kl_buf_view(&value));
-    KL_TRY(is_copy ? mark_copied_id(batch, err) : KL_OK);
+    KL_TRY(copy != NULL ? mark_copy(batch, *copy, err) : KL_OK);
 
     /* The engine's own log may not sync. It reloads the shard's state afterwards, to continue the commit numbers. */
     int64_t *last_seq = &kl__shard(e, KL_SHARD_META)->last_seq;
@@ -311,8 +314,9 @@ static enum kl_rc commit_gaps(
     return kl_commit_log_recover(e->log, KL_SHARD_META, last_seq, err);
 }
 
-/* Commits the gaps for a new run, unless they are unchanged. A copy may lack any earlier commit. */
-static enum kl_rc record_startup(struct kl_engine *e, bool is_copy, struct kl_err *err) {
+/* Commits the gaps for a new run, unless they are unchanged. `copy` is set if any earlier commit may be lost. */
+static enum kl_rc record_startup(struct kl_engine *e, const struct kl_slice *copy, struct kl_err *err) {
+    bool is_copy = copy != NULL;
     struct gaps g;
     KL_TRY(read_gaps(e, NULL, &g, err));
     bool was_open = g.open_after != NO_GAP;
@@ -331,7 +335,7 @@ static enum kl_rc record_startup(struct kl_engine *e, bool is_copy, struct kl_er
     /* A crash invalidates all cursors, and not only those above the last surviving commit. A client with an old
      * cursor may have seen a lost policy or membership. */
     g.open_after = e->options.sync ? NO_GAP : 0;
-    enum kl_rc rc = commit_gaps(e, &g, seq, is_copy, err);
+    enum kl_rc rc = commit_gaps(e, &g, seq, copy, err);
 
     /* The server must start on a full disk. A gap that stays open covers this run too, and ends at first_id. */
     if (rc == KL_E_DISK_FULL && was_open && !is_copy) {
@@ -341,13 +345,17 @@ static enum kl_rc record_startup(struct kl_engine *e, bool is_copy, struct kl_er
     return rc;
 }
 
-enum kl_rc kl__cursors_start(struct kl_engine *e, struct kl_err *err) {
+enum kl_rc kl__cursors_start(struct kl_engine *e, kl__describe_copy *describe, struct kl_err *err) {
     if (e->options.follows || e->options.data_dir == NULL) {
-        return record_startup(e, false, err);
+        return record_startup(e, NULL, err);
     }
 
     kl_autofree char *marker = kl_xprintf("%s/" KL_COPY_MARKER_FILE, e->options.data_dir);
-    KL_TRY(record_startup(e, kl_copy_marker_is_copy(marker), err));
+    const enum kl_copy_marker state = kl_copy_marker_read(marker);
+    kl_auto_buf record = {0};
+    KL_TRY(state == KL_COPY_MARKER_COPIED ? describe(e, &record, err) : KL_OK);
+    const struct kl_slice copy = kl_buf_view(&record);
+    KL_TRY(record_startup(e, state != KL_COPY_MARKER_ORIGINAL ? &copy : NULL, err));
     struct kl_err cause = {0};
     if (kl_copy_marker_write(marker, &cause) != KL_OK) {
         kl_log_warn("live", "a copy of the data directory may not be detected: %s", cause.msg);
@@ -361,9 +369,9 @@ static enum kl_rc record_shutdown(struct kl_engine *e, struct kl_err *err) {
     int64_t seq = kl_snowflake_next(e->options.ids);
     KL_TRY(read_gaps(e, NULL, &g, err));
     g.open_after = 0;
-    KL_TRY(commit_gaps(e, &g, seq, false, err));
+    KL_TRY(commit_gaps(e, &g, seq, NULL, err));
     g.open_after = seq;
-    return commit_gaps(e, &g, seq, false, err);
+    return commit_gaps(e, &g, seq, NULL, err);
 }
 
 void kl__cursors_stop(struct kl_engine *e) {

@@ -72,8 +72,11 @@ enum kl_rc kl__cursors_on_election(struct kl_engine *e, struct kl_err *err);
 
 /* ---- lost commits; while no writer thread runs ---- */
 
-/* Closes the gap that the previous run has left open, and opens one if commits are not synced. */
-enum kl_rc kl__cursors_start(struct kl_engine *e, struct kl_err *err);
+/* Appends the record that a copy of a data directory stores under KL__COPIED_DIRECTORY_KEY. */
+typedef enum kl_rc kl__describe_copy(struct kl_engine *e, struct kl_buf *out, struct kl_err *err);
+/* Closes the gap that the previous run has left open, and opens one if commits are not synced. If the data directory is
+ * a copy, the same commit stores the record from `describe`. */
+enum kl_rc kl__cursors_start(struct kl_engine *e, kl__describe_copy *describe, struct kl_err *err);
 /* Records a clean shutdown. After a failure, which is logged, the next startup invalidates the cursors. */
 void kl__cursors_stop(struct kl_engine *e);
 

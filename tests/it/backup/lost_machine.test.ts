@@ -18,7 +18,9 @@ import { Receiver } from '../lib/webhooks.js';
 const WAIT_MS = 90_000;
 
 async function start(t: TestContext, config: Record<string, string> = {}): Promise<Server> {
-  const server = await Server.start({ config });
+  const server = await Server.start({
+    config: { 'auth.jwt_secret': 'the secret of all these servers'.repeat(2), ...config },
+  });
   t.after(() => (server.alive() ? server.kill() : undefined));
   return server;
 }
@@ -50,7 +52,14 @@ test('TO LATEST replays the whole log, and a restore reports a log that is unuse
   }
   const count = () => target.value('SELECT count(*)::INT FROM notes');
 
-  assert.match(await run(target, `RESTORE DATABASE FROM '${backup}'`), /log up to 2.* was not used \(add TO LATEST/);
+  for (const what of ['DATABASE', 'TABLE notes', "USER 'root'"]) {
+    await target.fail(
+      `RESTORE ${what} FROM '${backup}'`,
+      undefined,
+      /has a log of the changes up to 2.* needs a target/,
+    );
+  }
+  await run(target, `RESTORE DATABASE FROM '${backup}' WITHOUT LOG`);
   assert.equal(await count(), 0);
   assert.match(await run(target, `RESTORE TABLE notes FROM '${backup}' TO LATEST`), /replayed the log up to 2/);
   assert.equal(await count(), 3);
@@ -131,7 +140,7 @@ test('a restore on another server applies the receipts beside the backup', async
     await source.all(`CREATE USER ${user}; INSERT INTO posts VALUES ('${user}');
       EXECUTE AS USER '${user}' (INSERT INTO notes VALUES (1))`);
   }
-  const restore = `RESTORE DATABASE FROM '${await schedule(source, dir)}'`;
+  const restore = `RESTORE DATABASE FROM '${await schedule(source, dir)}' WITHOUT LOG`;
   const file = `${dir}/backups/nightly.erasures`;
   await source.ok('DROP USER leaver IMMEDIATELY');
   await eventually(() => assert.ok(readFileSync(file).includes('leaver')), WAIT_MS);
@@ -183,12 +192,56 @@ test('a second restore revokes the logins that the log drops, and reports what i
   await source.ok('DROP BACKUP SCHEDULE nightly');
   rmSync(`${dir}/backups/nightly.erasures`, { force: true }); // only the log reveals the erasure
 
-  assert.match(await run(target, `RESTORE DATABASE FROM '${backup}'`), /start again with an empty one/);
+  await run(target, `RESTORE DATABASE FROM '${backup}' WITHOUT LOG`);
+  await target.ok("PUBLISH TO n.news VALUE 'own-news'");
   const job = await run(target, `RESTORE DATABASE FROM '${backup}' TO LATEST`);
   assert.match(job, /skipped the messages .* n\.news.*no tokens were added.*replayed the log/);
   assert.deepEqual(await target.rows('SELECT name FROM system.tokens'), [['kept']]);
   const active = 'SELECT user_id FROM system.users WHERE deleted_at IS NULL ORDER BY 1';
   assert.deepEqual(await target.rows(active), await source.rows(active));
+});
+
+test('a recovery fills unused topics, keeps the sessions, and resumes the log at once', {
+  singleGroup: 'topic order',
+}, async (t) => {
+  const dir = makeTempDir();
+  const servers = await Promise.all([start(t), start(t), start(t, { 'auth.jwt_secret': 'x'.repeat(40) })]);
+  const [source, target, other] = servers.map((server) => server.root());
+  const migration = 'CREATE NAMESPACE n; CREATE TOPIC n.jobs';
+  const consume = async (root: Client, n: number) =>
+    (await root.objects(`CONSUME FROM n.jobs GROUP 'w' FROM EARLIEST LIMIT ${n}`)).map((m) => Number(m.offset));
+  await source.all(
+    `${migration}; CREATE USER 'ann' WITH PASSWORD 'a-Password-1'; PUBLISH TO n.jobs VALUE 'a'; PUBLISH TO n.jobs VALUE 'b'`,
+  );
+  assert.deepEqual(await consume(source, 1), [0]);
+  await source.ok("ACK n.jobs GROUP 'w' UPTO OFFSET 0");
+  const backup = await schedule(source, dir);
+  await source.fail(`RESTORE DATABASE FROM '${backup}'`, undefined, /needs a target/); // its log is still in memory
+  const login = await source.post('/v1/api/auth/login', { username: 'ann', password: 'a-Password-1' });
+  const session = { authorization: `Bearer ${(await login.json()).access_token}` };
+  const statusOn = async (root: Client) => (await root.post('/v1/api/sql', { sql: 'SELECT 1' }, session)).status;
+  await servers[0].stop();
+
+  const receiver = await Receiver.start(t);
+  await target.all(migration);
+  await target.ok(`CREATE CONNECTOR n.hook FROM TOPIC n.jobs TO WEBHOOK '${receiver.url}' WITH (private = true)`);
+  assert.deepEqual(await consume(target, 1), []);
+  assert.doesNotMatch(await run(target, `RESTORE DATABASE FROM '${backup}' TO LATEST`), /warning/);
+  assert.deepEqual(await consume(target, 10), [1]);
+  await target.all("PUBLISH TO n.jobs VALUE 'later-job'; ALTER CONNECTOR n.hook RESUME");
+  assert.match((await receiver.until(1))[0].body, /later-job/);
+  assert.match(await run(other, `RESTORE DATABASE FROM '${backup}' TO LATEST`), /warning: auth.jwt_secret differs/);
+  assert.deepEqual([await statusOn(target), await statusOn(other)], [200, 401]);
+
+  const problem = "SELECT subject FROM system.problems WHERE problem = 'backup_log_paused'";
+  await other.ok('ALTER ORIGINAL IS RUNNING');
+  assert.deepEqual(await other.rows(problem), []);
+  await run(target, 'ALTER ORIGINAL IS GONE');
+  assert.deepEqual(await target.rows(problem), [['nightly']]);
+  await target.ok('ALTER BACKUP SCHEDULE nightly RESUME');
+  const newest = 'SELECT last_backup FROM system.backup_schedules';
+  await eventually(async () => assert.ok(![null, backup].includes((await target.value(newest)) as string)), WAIT_MS);
+  assert.deepEqual(await target.rows(problem), []);
 });
 
 /** Answers the available questions that `accepts` selects, and returns the number of messages that it received. */
@@ -324,7 +377,7 @@ test('messages are restored from a bucket, and a storage with unreadable credent
   const last = () => source.value('SELECT last_backup FROM system.backup_schedules');
   await eventually(async () => assert.ok(await last()), WAIT_MS);
   await run(source, 'DROP USER leaver IMMEDIATELY');
-  const restore = `RESTORE USER 'leav%' FROM '${String(await last()).replace('offsite', 'found')}'`;
+  const restore = `RESTORE USER 'leav%' FROM '${String(await last()).replace('offsite', 'found')}' WITHOUT LOG`;
   await eventually(async () => assert.match(await run(target, restore, 'failed'), /erased since/), WAIT_MS);
 });
 

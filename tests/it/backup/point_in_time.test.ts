@@ -248,7 +248,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     const timestamp = await now(),
       expected = rowsOfUser(await state(), 'ann');
     // A restore of archived rows ends the log.
-    await awaitJob(root, jobOf(await root.message(`RESTORE DATABASE FROM '${from}'`))!);
+    await awaitJob(root, jobOf(await root.message(`RESTORE DATABASE FROM '${from}' WITHOUT LOG`))!);
     await eventually(async () => assert.notEqual(await newest(), from), 60_000);
     await restore("USER 'ann'", timestamp, from);
     assert.equal(rowsOfUser(await state(), 'ann'), expected);
@@ -316,6 +316,6 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     await root.message("BACKUP DATABASE m TO 'plain'");
     const timestamp = await now();
     assert.match(await failed(`RESTORE DATABASE FROM 'plain' TO TIMESTAMP '${timestamp}'`), /has no log/);
-    assert.match(await failed(`RESTORE USER 'missing' FROM '${from}'`), /has no rows of user "missing"/);
+    assert.match(await failed(`RESTORE USER 'missing' FROM '${from}' WITHOUT LOG`), /has no rows of user "missing"/);
   });
 });

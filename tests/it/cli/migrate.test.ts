@@ -68,7 +68,7 @@ test('concurrent runs apply each file once on a sharded cluster', { tier: 'long'
   assert.equal(await p.count(), 21);
 });
 
-test('a restore of one namespace warns about the migrations that it may have reverted', async (t) => {
+test('a restore of one namespace stops the runner until the later migrations are resolved', async (t) => {
   const p = await setup(t);
   const backup = `'${makeStorageDir()}/backup'`;
   const restore = async (ns: string) => String((await runJob(p.root, `RESTORE DATABASE ${ns} FROM ${backup}`)).message);
@@ -79,9 +79,20 @@ test('a restore of one namespace warns about the migrations that it may have rev
   p.write('migrations/2_count.sql', COUNT);
   await p.run('kalam migrate');
   assert.match(await restore('app'), /warning: dba.migrations still lists 1 later migration/);
+  for (const command of ['migrate', 'migrate status']) {
+    assert.match(await p.run(`! kalam ${command} 2>&1`), /a restore may have reverted 2_count/);
+  }
   await p.root.ok('DELETE FROM dba.migrations WHERE version = 2');
   await p.run('kalam migrate');
   assert.equal(await p.count(), 1);
+  for (const [outcome, count] of [
+    ['retry', 1],
+    ['done', 0],
+  ]) {
+    await restore('app');
+    await p.run(`kalam migrate resolve ${outcome} && kalam migrate`);
+    assert.equal(await p.count(), count);
+  }
   assert.match(await restore(''), /^Restored [^;]*$/);
 });
 

@@ -167,7 +167,7 @@ describe('cluster backups', { concurrency: false }, () => {
       await eventually(async () => assert.ok(await last()), 30_000);
       await lost.root().ok('DROP USER leaver IMMEDIATELY');
       await eventually(() => assert.deepEqual(holders('found/s.erasures'), [3]), 30_000);
-      await run(`RESTORE DATABASE lost FROM 'found/${basename(String(await last()))}'`);
+      await run(`RESTORE DATABASE lost FROM 'found/${basename(String(await last()))}' WITHOUT LOG`);
       assert.deepEqual(await root().rows('SELECT author FROM lost.posts'), [['root']]);
     });
   }

@@ -154,7 +154,7 @@ test('a new server with a new master key restores everything except the erased u
     root = server.root(),
     untouched = digestFiles(keys);
   for (const [round, to] of [
-    [1, ''],
+    [1, 'WITHOUT LOG'],
     [2, `TO TIMESTAMP '${time}'`],
   ] as const) {
     assert.match(
@@ -201,7 +201,7 @@ test('a table or a tenant is restored only with the right keyring', async (t) =>
   const server = await start(t),
     root = server.root(),
     own = join(server.dir, 'keys');
-  const restore = `RESTORE TABLE posts FROM '${backup}'`,
+  const restore = `RESTORE TABLE posts FROM '${backup}' WITHOUT LOG`,
     missing = /key page \w{16} is missing.*KEYRING/;
   await root.ok(`ALTER ENCRYPTION SET KEYRING TO '${own}'`);
   await root.fail(restore, undefined, missing);
@@ -320,7 +320,7 @@ test('a plaintext backup is restored with a warning, and its log ends when encry
     root = server.root();
   await root.fail(`RESTORE DATABASE FROM '${backup}' KEYRING '${keys}'`, undefined, /master_key is not set/);
   await root.all("CREATE SHARED TABLE t (v TEXT); CREATE BACKUP SCHEDULE s TO 'b' EVERY '30 days' WITH LOG");
-  const restore = `RESTORE DATABASE FROM '${await newestBackup(root)}'`;
+  const restore = `RESTORE DATABASE FROM '${await newestBackup(root)}' WITHOUT LOG`;
   server.configure({ 'encryption.master_key': MASTER });
   await server.restart();
   await root.ok("INSERT INTO t VALUES ('canary')");

@@ -131,6 +131,7 @@ describe('the keyring', { concurrency: true }, () => {
     rmSync(server.dataDir, { recursive: true });
     renameSync(old, server.dataDir);
     await server.start();
+    await root.ok('ALTER ORIGINAL IS GONE');
     await copied(root);
     assert.deepEqual(keysIn(dir), before);
     await root.ok(setTo(`${dir}2`));

@@ -7,6 +7,7 @@
 #include "admin/backup/receipts.h"
 #include "admin/backup/restore/erasures.h"
 #include "admin/backup/restore/groups.h"
+#include "admin/backup/restore/migrations.h"
 #include "admin/backup/restore/names.h"
 #include "admin/backup/restore/replay.h"
 #include "admin/backup/schedule.h"
@@ -21,7 +22,6 @@
 #include "modules/topics/topics.h"
 #include "modules/users/users.h"
 #include "oidc/link.h"
-#include "storage/scan/scan.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/timers.h"
 
@@ -32,14 +32,15 @@ struct job {
     struct kl_slice ns; /* namespace to restore; empty means the whole database */
     struct kl__restore_list topics, schedules, connectors;
     struct kl_map reservations;
-    struct kl_topic_load *messages;      /* the messages and groups of the topics that this server does not have */
+    struct kl_topic_load *messages;      /* the messages and groups of the topics that are new or unused here */
     struct kl__restore_list changed;     /* users who must log in again because their role or credentials changed */
     struct kl__restore_list displaced;   /* users whose email address was given to a restored account */
     size_t n_lost_addresses;             /* number of those users who are left without an address */
     struct kl_slice first_lost_address;  /* the first such user */
     struct kl__restore_list shadowed;    /* users whose provider's subject now logs in to a restored account */
-    struct kl__restore_list kept_topics; /* the backup's topics that this server already has */
-    size_t n_kept_accounts;              /* number of the backup's accounts that this server already has */
+    struct kl__restore_list kept_topics; /* the backup's topics that have had messages here */
+    struct kl__reverted_migrations reverted;
+    size_t n_kept_accounts; /* number of the backup's accounts that this server already has */
 };
 
 /* ---- definitions ---- */
@@ -90,24 +91,36 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
     return KL_OK;
 }
 
-/* Loads the messages and consumer groups of the topics that the restore will create. */
+/* Sets *ret to true if the topic has never had a message. With sharding, other groups may have some. */
+static enum kl_rc is_unused(struct kl_engine *e, struct kl_topic *t, bool *ret, struct kl_err *err) {
+    *ret = !kl__is_sharded(e);
+    for (uint32_t i = 0; *ret && i < t->options.partitions; i++) {
+        struct kl_topic_position at;
+        KL_TRY(kl_topic_position(e->topics, t, i, KL_SLICE_NONE, &at, err));
+        *ret = at.end == 0;
+    }
+    return KL_OK;
+}
+
+/* Adds a topic of the backup to the load, unless this server's topic of that name has had messages. */
+static enum kl_rc choose_topic(struct job *j, const struct kl_topic *t, uint32_t old_id, struct kl_err *err) {
+    kl_auto_cat *cat = kl_catalog_acquire(j->run.engine->options.catalog);
+    struct kl_topic *existing = kl_cat_topic(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
+    bool loads = true;
+    KL_TRY(existing != NULL ? is_unused(j->run.engine, existing, &loads, err) : KL_OK);
+    if (loads && old_id != 0) {
+        kl_topic_load_add(j->messages, old_id, t->options.partitions);
+    }
+    return loads ? KL_OK : kl__restore_list_add(&j->run, &j->kept_topics, t->qualified, KL_S(""), err);
+}
+
+/* Loads the messages and consumer groups of the topics that the restore may create or fill. */
 static enum kl_rc load_topics(struct job *j, struct kl_err *err) {
     j->messages = kl_topic_load_new(j->run.engine->topics);
     for (size_t i = 0; i < j->topics.n; i++) {
-        const struct kl__restore_item *x = &j->topics.items[i];
         struct kl_topic *t;
-        KL_TRY(kl_topic_decode_copy(x->record, &t, err));
-
-        struct kl_cat *cat = kl_catalog_acquire(j->run.engine->options.catalog);
-        bool exists = kl_cat_topic(cat, kl_slice_str(t->ns), kl_slice_str(t->name)) != NULL;
-        kl_cat_release(cat);
-        if (!exists && x->old_id != 0 && kl__backup_has_messages(t)) {
-            kl_topic_load_add(j->messages, x->old_id, t->options.partitions);
-        }
-        enum kl_rc rc = KL_OK;
-        if (exists && kl__backup_has_messages(t)) {
-            rc = kl__restore_list_add(&j->run, &j->kept_topics, t->qualified, KL_S(""), err);
-        }
+        KL_TRY(kl_topic_decode_copy(j->topics.items[i].record, &t, err));
+        enum kl_rc rc = kl__backup_has_messages(t) ? choose_topic(j, t, j->topics.items[i].old_id, err) : KL_OK;
         kl_topic_unref(t);
         KL_TRY(rc);
     }
@@ -182,7 +195,7 @@ static enum kl_rc put_tables(struct job *j, struct kl__ddl_change *c, struct kl_
     }
     for (size_t i = 0; i < j->run.n_tables; i++) {
         KL_TRY(kl_cat_copy_foreign_keys(c->engine->options.catalog, j->run.tables[i].table, j->ns, err));
-        KL_TRY(kl_cat_copy_account_keys(c->engine->options.catalog, j->run.tables[i].table, false, err));
+        KL_TRY(kl_cat_copy_outside_keys(c->engine->options.catalog, j->run.tables[i].table, false, err));
     }
     return KL_OK;
 }
@@ -377,6 +390,73 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
     return KL_OK;
 }
 
+/* Drops the existing topic that `loaded` replaces, if only the latter has had messages. */
+static enum kl_rc drop_unused_topic(struct job *j, struct kl_topic *loaded, struct kl_err *err) {
+    struct kl_engine *e = j->run.engine;
+    struct kl_topic *existing =
+        kl_cat_topic(kl_catalog_draft(e->options.catalog), kl_slice_str(loaded->ns), kl_slice_str(loaded->name));
+    bool is_empty = true, is_still_unused;
+    KL_TRY(existing != NULL ? is_unused(e, loaded, &is_empty, err) : KL_OK);
+    if (is_empty) {
+        return KL_OK;
+    }
+    KL_TRY(is_unused(e, existing, &is_still_unused, err));
+    if (!is_still_unused) {
+        return kl__restore_list_add(&j->run, &j->kept_topics, loaded->qualified, KL_S(""), err);
+    }
+    kl_cat_drop_topic(e->options.catalog, existing);
+    return KL_OK;
+}
+
+/* Adds a topic of the backup to the catalog. Returns KL_E_EXISTS if an existing one stays, with its messages and the
+ * offsets of its consumer groups. */
+static enum kl_rc put_topic(struct job *j, const struct kl__restore_item *x, struct kl_err *err) {
+    struct kl_catalog *catalog = j->run.engine->options.catalog;
+    uint32_t id = kl_topic_load_id(j->messages, x->old_id);
+    if (id == 0) {
+        return kl_cat_copy_topic(catalog, x->record, err);
+    }
+    struct kl_topic *loaded;
+    KL_TRY(kl_topic_decode_copy(x->record, &loaded, err));
+    loaded->id = id;
+    enum kl_rc rc = drop_unused_topic(j, loaded, err);
+    kl_topic_unref(loaded);
+    KL_TRY(rc);
+    return kl_cat_copy_topic_as(catalog, x->record, id, err);
+}
+
+/* Moves a connector to the topic that has replaced its own, and pauses it like a restored one. */
+static enum kl_rc move_connector(void *ctx, const struct kl_connector *c, struct kl_err *err) {
+    struct kl__ddl_change *change = ctx;
+    const struct kl_cat *draft = kl_catalog_draft(change->engine->options.catalog);
+    struct kl_topic *topic = kl_cat_topic_named(draft, c->topic);
+    if (topic == NULL || topic->id == c->topic_id ||
+        kl_cat_topic_by_id(kl__writer_current()->cat, c->topic_id) == NULL ||
+        kl_cat_namespace(draft, kl_connector_namespace(kl_slice_str(c->name))) == NULL) {
+        return KL_OK;
+    }
+    struct kl_connector moved = *c;
+    moved.topic_id = topic->id;
+    moved.state = KL_CONNECTOR_PAUSED;
+    moved.error = "the topic was filled from a backup; run ALTER CONNECTOR ... RESUME if it should run here";
+    moved.version++;
+    kl_connector_put(change->batch, &moved);
+
+    /* If the backup lacks its group, the connector starts after the restored messages. */
+    char group[KL_GROUP_NAME_MAX + 1];
+    struct kl_topic_op op = {.kind = KL_TOPIC_SEEK, .topic = topic, .group = kl_connector_group(c, group)};
+    for (; op.partition < topic->options.partitions; op.partition++) {
+        struct kl_topic_position at;
+        if (kl_topic_position(change->engine->topics, topic, op.partition, op.group, &at, &(struct kl_err){0}) !=
+            KL_OK) {
+            KL_TRY(kl_topic_position(change->engine->topics, topic, op.partition, KL_SLICE_NONE, &at, err));
+            op.offset = at.end;
+            KL_TRY(kl_publisher_add(kl__writer_current()->publisher, &op, err));
+        }
+    }
+    return KL_OK;
+}
+
 /* Records the topics that the restore creates, whose consumers the last phase completes. */
 static void mark_new_topics(const struct job *j, const struct kl_cat *draft, struct kl_batch *batch) {
     for (size_t i = 0; kl__is_sharded(j->run.engine) && i < kl_cat_n_topics(draft); i++) {
@@ -406,12 +486,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     KL_TRY(kl__ddl_check_restored_dependents(catalog, err));
     bool creates_topic = false;
     for (size_t i = 0; i < j->topics.n; i++) {
-        /* A topic that already exists is left unchanged, so that it keeps its messages and the offsets of its consumer
-         * groups. */
-        const struct kl__restore_item *x = &j->topics.items[i];
-        uint32_t id = kl_topic_load_id(j->messages, x->old_id);
-        enum kl_rc rc =
-            id != 0 ? kl_cat_copy_topic_as(catalog, x->record, id, err) : kl_cat_copy_topic(catalog, x->record, err);
+        enum kl_rc rc = put_topic(j, &j->topics.items[i], err);
         if (rc != KL_OK && rc != KL_E_EXISTS) {
             return rc;
         }
@@ -422,10 +497,12 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         kl__shard(c->engine, KL_SHARD_META)->last_seq = kl__cursors_begin_history(c->engine, c->batch);
     }
     KL_TRY(kl__connectors_handle_orphans(c, err));
+    KL_TRY(kl_connectors_each(c->engine->options.store, NULL, move_connector, c, err));
     for (size_t i = 0; i < j->connectors.n; i++) {
         const struct kl__restore_item *x = &j->connectors.items[i];
         KL_TRY(kl__connector_restore(c, x->name, x->record, &j->run.arena, err));
     }
+    KL_TRY(kl__restore_mark_migrations(c->engine, &j->reverted, err));
     KL_TRY(put_schedules(j, c->batch, err));
     KL_TRY(kl__restore_inherit_namespaces(&j->run, c->batch, err));
     kl__restore_put_names(&j->reservations, c->batch);
@@ -532,43 +609,6 @@ static void report_kept(const struct job *j) {
     }
 }
 
-struct later_rows {
-    int64_t after_us;
-    size_t n;
-};
-
-static enum kl_rc count_later_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
-    struct later_rows *later = ctx;
-    later->n += kl_snowflake_ms(seq) * 1000 > later->after_us;
-    return KL_OK;
-}
-
-/* Warns if the restore of one namespace may have reverted migrations that `kalam migrate` still considers applied. Only
- * a person can correct that, because a migration can change several namespaces. */
-static void report_migrations(const struct job *j) {
-    const struct kl__restore_run *run = &j->run;
-    struct later_rows later = {run->replay != NULL ? run->restore_time_us : kl_backup_info(run->backup)->taken_us, 0};
-    struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
-    struct kl_table *t = kl_cat_table(cat, KL_S("dba"), KL_S("migrations"));
-    struct kl_err err = {0};
-    enum kl_rc rc = KL_OK;
-    if (t != NULL && t->type == KL_TABLE_SHARED && !kl__backup_has_namespace(j->ns, t->ns)) {
-        const struct kl_scope scope = kl_table_scope(t, KL_SLICE_NONE, run->engine->user_shards);
-        const struct kl__partition_at at = {.table = t, .scope = &scope};
-        rc = kl__each_row(run->engine, &at, count_later_row, &later, &err);
-    }
-    kl_cat_release(cat);
-
-    if (rc != KL_OK) {
-        kl__job_add_message(run->job, "warning: cannot check dba.migrations: %s", err.msg);
-    } else if (later.n > 0) {
-        kl__job_add_message(run->job,
-            "warning: dba.migrations still lists %zu later migration(s) (if they changed this namespace, delete their "
-            "rows and run \"kalam migrate\")",
-            later.n);
-    }
-}
-
 /* Runs the steps of RESTORE DATABASE. If an earlier run has already published the tables, runs only the steps after
  * that. */
 static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *err) {
@@ -594,6 +634,9 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     if (!run->was_done) {
         KL_TRY(kl__restore_create_accounts_table(run, err));
         KL_TRY(load_topics(j, err));
+        if (!kl__backup_has_namespace(j->ns, "dba")) {
+            KL_TRY(kl__restore_find_migrations(run, &j->reverted, err));
+        }
         KL_TRY(switch_tables(j, err));
     }
     KL_TRY(kl__restore_repeat_erasures(run, is_in_namespace, err));
@@ -607,7 +650,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         kl__job_set_message(
             run->job, "Restored %zu table(s) and view(s) in %zu namespace(s)", run->n_tables, run->namespaces.n);
     }
-    report_migrations(j);
+    kl__restore_report_migrations(run, &j->reverted);
     report_secrets(j);
     report_kept(j);
     if (j->shadowed.n > 0) {

@@ -4,10 +4,12 @@
 #include "admin/backup/origin.h"
 #include "admin/backup/receipts.h"
 #include "admin/backup/restore/erasures.h"
+#include "admin/backup/restore/foreign_keys.h"
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/names.h"
 #include "admin/backup/restore/replay.h"
 #include "admin/backup/schedule.h"
+#include "admin/backup/signing_secret.h"
 #include "base/format.h"
 #include "ddl/ddl.h"
 #include "ddl/index_repair.h"
@@ -615,6 +617,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc == KL_OK && run->needs_scrub) {
         rc = kl__restore_scrub(run, err);
     }
+    if (rc == KL_OK && run->published) {
+        kl__restore_validate_keys(run);
+    }
     if (rc == KL_OK) {
         kl__restore_report_log(run, is_latest);
         kl__restore_report_keys(run);
@@ -645,6 +650,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     }
     if (rc == KL_OK && e->sharding->n_lost > 0) {
         kl__job_add_message(job, "%u shard(s) are still lost, and require RESTORE SHARDS", e->sharding->n_lost);
+    }
+    if (rc == KL_OK && run->backup != NULL) {
+        kl__restore_report_signing_secret(run);
     }
     if (rc != KL_OK) {
         scrub_after_failure(run);

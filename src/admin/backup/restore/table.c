@@ -20,6 +20,7 @@
 #include "admin/backup/restore/erasures.h"
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/lost_shards.h"
+#include "admin/backup/restore/migrations.h"
 #include "admin/backup/restore/names.h"
 #include "catalog/privilege.h"
 #include "catalog/profiles.h"
@@ -35,6 +36,7 @@ struct job {
     bool is_closed;  /* row-level security was disabled on the new table, which denies all access to users */
     bool is_revoked; /* all privileges on the new table were revoked */
     bool disables_triggers;
+    struct kl__reverted_migrations reverted;
 };
 
 /* ---- parsing the job's subject ---- */
@@ -154,12 +156,13 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
     bool renamed = j->into_name.len > 0;
     KL_TRY(kl__restore_add_table(c, &j->run.tables[0], renamed ? &as : NULL, err));
-    KL_TRY(kl_cat_copy_account_keys(c->engine->options.catalog, j->run.tables[0].table, renamed, err));
+    KL_TRY(kl_cat_copy_outside_keys(c->engine->options.catalog, j->run.tables[0].table, renamed, err));
     KL_TRY(kl_cat_number_sequences(c->engine->options.catalog, j->run.tables[0].table->id, err));
     KL_TRY(kl__ddl_check_restored_dependents(c->engine->options.catalog, err)); /* its name may hide another one */
 
     struct kl_slice ns = renamed ? j->into_ns : j->ns, name = renamed ? j->into_name : j->name;
     uint32_t version;
+    KL_TRY(kl__restore_mark_migrations(c->engine, &j->reverted, err));
     choose_restrictions(j);
     if (j->is_closed) {
         const struct kl_alter disable = {.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
@@ -183,6 +186,7 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
 static enum kl_rc put_new_table(struct job *j, struct kl_err *err) {
     bool renamed = j->into_name.len > 0;
     KL_TRY(kl__restore_create_accounts_table(&j->run, err));
+    KL_TRY(renamed ? KL_OK : kl__restore_find_migrations(&j->run, &j->reverted, err));
     KL_TRY(kl__restore_publish(&j->run, op_new_table, false, err));
     KL_TRY(kl__restore_in_groups(&j->run, KL__RESTORE_FINISH, err));
     const char *closed = j->is_closed ? "; users have no access until ALTER TABLE .. ENABLE ROW LEVEL SECURITY" : "";
@@ -195,6 +199,7 @@ static enum kl_rc put_new_table(struct job *j, struct kl_err *err) {
         kl__job_set_message(
             j->run.job, "Restored %.*s.%.*s%s%s%s", KL_FMT(j->ns), KL_FMT(j->name), closed, revoked, disabled);
     }
+    kl__restore_report_migrations(&j->run, &j->reverted);
     return KL_OK;
 }
 
