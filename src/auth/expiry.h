@@ -11,6 +11,9 @@
 
 /* Sets the lifetime of refresh tokens with the role user. Call it before `t` is shared. */
 void kl_tokens_set_session_days(struct kl_tokens *t, uint32_t days);
+/* Applies that lifetime to anonymous accounts too, whose sessions otherwise do not expire. Call it before `t` is
+ * shared. */
+void kl_tokens_expire_guests(struct kl_tokens *t);
 
 /* Returns the time from which a session can no longer be refreshed. The subject is: user, 0, session. */
 int64_t kl_login_expiry(struct kl_slice key, struct kl_slice record, struct kl_slice *ret_subject);

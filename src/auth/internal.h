@@ -20,6 +20,7 @@ struct kl_tokens {
     char *trusted_issuers;       /* comma-separated list of issuers, or NULL; constant */
     int64_t access_s, refresh_s; /* token lifetimes in seconds; constant */
     int64_t user_refresh_s;      /* replaces refresh_s for the role user; constant */
+    bool guests_expire;          /* user_refresh_s also applies to anonymous accounts; constant */
     char *supabase_url;          /* see kl_tokens_supabase_url; constant */
     /* see kl_tokens_providers; constant */
     const struct kl_oidc *providers;
@@ -42,10 +43,12 @@ struct kl_tokens {
     int64_t next_purge_s;
 };
 
-/* Returns the lifetime of a role's refresh tokens in seconds. */
-static inline int64_t kl_auth__refresh_s(const struct kl_tokens *t, enum kl_role role) {
-    return role == KL_ROLE_USER ? t->user_refresh_s : t->refresh_s;
-}
+/* The lifetime of a session that does not expire. It is finite, because tokens and cookies need a date. */
+#define KL_AUTH__UNLIMITED_S ((int64_t)100 * 365 * 86400)
+
+/* Returns the lifetime of a user's refresh tokens in seconds. It is unlimited for an anonymous account, whose session
+ * is its only credential, unless t->guests_expire is set. */
+int64_t kl_auth__refresh_s(const struct kl_tokens *t, struct kl_slice user, enum kl_role role);
 
 struct kl_auth__key {
     char data[1 + KL_USER_ID_MAX];

@@ -94,7 +94,7 @@ enum kl_rc kl_login_put(struct kl_tokens *t, struct kl_batch *b, const struct kl
         l.opened_us = old.opened_us;
         l.grant.rotation = KL_MAX(l.grant.rotation, old.grant.rotation);
     }
-    l.expires_us = l.used_us + kl_auth__refresh_s(t, (enum kl_role)l.grant.role) * 1000000;
+    l.expires_us = l.used_us + kl_auth__refresh_s(t, l.user, (enum kl_role)l.grant.role) * 1000000;
     if (kl_ignore_missing(rc) == KL_OK) {
         put(b, view(&key), &l);
         rc = KL_OK;

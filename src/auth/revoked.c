@@ -213,6 +213,13 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     }
 
+    /* An unlimited token has the ordinary lifetime once its guest has signed up. It would otherwise outlive the records
+     * that revoke or supersede it. */
+    const bool is_unlimited = claims->expires_s - claims->issued_s >= KL_AUTH__UNLIMITED_S;
+    if (is_unlimited && is_expired(claims->issued_s + kl_auth__refresh_s(t, claims->subject, claims->role), now)) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the session has expired; log in again");
+    }
+
     enum kl_rc rc = get_use(b, id, &bytes, err);
     if (rc != KL_E_NOT_FOUND) {
         struct record rec;
@@ -232,7 +239,9 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,
             "the refresh token was already used, so its session was revoked; log in again");
     }
-    put_record(b, id, &(struct record){.format = FORMAT_USED, .expires_s = claims->expires_s, .used_s = now});
+    /* The session's record detects a later reuse of an unlimited token, so these records need not accumulate. */
+    const int64_t expires_s = is_unlimited ? now + t->user_refresh_s : claims->expires_s;
+    put_record(b, id, &(struct record){.format = FORMAT_USED, .expires_s = expires_s, .used_s = now});
     *ret_used_s = now;
     return KL_OK;
 }

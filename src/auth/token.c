@@ -25,6 +25,7 @@
 #include "auth/password_account.h"
 #include "auth/peek.h"
 #include "auth/supabase.h"
+#include "base/format.h"
 #include "base/json.h"
 #include <openssl/core_names.h>
 #include <openssl/crypto.h>
@@ -109,6 +110,23 @@ enum kl_rc kl_tokens_new(
 }
 
 void kl_tokens_set_session_days(struct kl_tokens *t, uint32_t days) { t->user_refresh_s = (int64_t)days * 86400; }
+
+void kl_tokens_expire_guests(struct kl_tokens *t) { t->guests_expire = true; }
+
+int64_t kl_auth__refresh_s(const struct kl_tokens *t, struct kl_slice user, enum kl_role role) {
+    if (role != KL_ROLE_USER) {
+        return t->refresh_s;
+    }
+    if (t->guests_expire || kl_format() < KL_FORMAT_0_3) { /* an older server would not limit it after a sign-up */
+        return t->user_refresh_s;
+    }
+    struct kl_user u;
+    struct kl_err ignored = {0};
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    bool is_unlimited = kl_user_get(t->store, user, &arena, &u, &ignored) == KL_OK && u.auth_type == KL_AUTH_ANONYMOUS;
+    return is_unlimited ? KL_AUTH__UNLIMITED_S : t->user_refresh_s;
+}
 
 void kl_tokens_enable_supabase(struct kl_tokens *t, const char *url) {
     size_t len = strlen(url);
@@ -293,7 +311,8 @@ static void put_claims(struct kl_buf *out, const struct kl_token_claims *c, cons
 static enum kl_rc write_token(
     struct kl_tokens *t, struct kl_token_claims *claims, const struct kl_user *profile, struct kl_buf *out) {
     claims->expires_s =
-        claims->issued_s + (claims->kind == KL_TOKEN_ACCESS ? t->access_s : kl_auth__refresh_s(t, claims->role));
+        claims->issued_s +
+        (claims->kind == KL_TOKEN_ACCESS ? t->access_s : kl_auth__refresh_s(t, claims->subject, claims->role));
     struct kl_buf json = {0}, text = {0};
     char mac[MAC_TEXT];
     put_claims(&json, claims, profile);

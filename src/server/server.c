@@ -52,6 +52,7 @@ static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
     KL_TRY(kl_tokens_new(s->store, &o, &s->tokens, err));
     if (c->auth_session_days > 0) {
         kl_tokens_set_session_days(s->tokens, (uint32_t)c->auth_session_days);
+        kl_tokens_expire_guests(s->tokens);
     } else if (c->supabase_enabled) {
         kl_tokens_set_session_days(s->tokens, (uint32_t)c->supabase_session_days);
     }

@@ -78,3 +78,28 @@ test('auth.session_days sets the lifetime of the unused sessions of the role use
   advance(2 * 24);
   assert.deepEqual([(await refresh(server, renewed)).status, (await refresh(server, unused)).status], [200, 401]);
 });
+
+test("a guest's session does not expire, unless it ends or the guest signs up", {
+  singleGroup: 'clock jump',
+}, async (t) => {
+  const config = { ...options.config, 'auth.allow_signup': true, 'auth.confirm_email': false };
+  const server = await Server.start({ ...options, config });
+  t.after(() => server.stop());
+  const guest = () => authOk(server, 'anonymous', {});
+  const [away, copied, gone, member] = [await guest(), await guest(), await guest(), await guest()];
+  const as = ({ access_token }: Session) => ({ authorization: `Bearer ${access_token}` });
+  await authOk(server, 'logout', {}, as(gone));
+  await authOk(server, 'signup', { email: 'ann@example.org', password: 'Long-Enough-7!' }, as(member));
+  await refresh(server, await refresh(server, copied));
+  advance(400 * 24);
+  await server.restart();
+
+  const idle = "SELECT user_id FROM system.sessions WHERE last_seen_at < now() - INTERVAL '90 days'";
+  assert.ok((await server.root().rows(idle)).flat().includes(away.user.id));
+  const statuses = [];
+  for (const session of [away, copied, gone, member]) {
+    statuses.push((await refresh(server, session)).status);
+  }
+  assert.deepEqual(statuses, [200, 401, 401, 401]);
+  assert.ok(!(await server.root().rows(idle)).flat().includes(away.user.id));
+});
