@@ -1,7 +1,6 @@
 /* Searches for the data that a DDL statement would destroy. See losses.h. */
 #include "ddl/losses.h"
 
-#include "ddl/ddl.h"
 #include "request/groups/validation.h"
 #include "request/lock_tables.h"
 #include "request/migration/migration.h"
@@ -81,7 +80,7 @@ static enum kl_rc check_history(struct kl__run *r, const struct kl_plan *p, stru
     if (committed == NULL || (p->table->options.history_seconds == 0 && committed->options.history_seconds > 0)) {
         return KL_OK; /* the transaction has created the table, or has turned its history off */
     }
-    if (kl__is_sharded(r->engine) && !kl_table_is_shared(committed) && kl__ddl_alters_each_row(p)) {
+    if (kl__is_sharded(r->engine) && !kl_table_is_shared(committed) && (p->alter->changes_keys || p->text.len > 0)) {
         return KL_OK; /* the statement is rejected even with DISCARD HISTORY */
     }
     bool found = committed->options.history_seconds > 0 && kl__table_spans_groups(r->engine, committed);

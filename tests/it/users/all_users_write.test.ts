@@ -302,7 +302,7 @@ test('an error names the user, and rolls back a transaction but not the earlier 
   const slow = 'md5(repeat(body, 1000000))';
   for (const sql of [
     all(`UPDATE ${t} SET body = ${slow} WHERE TRUE RETURNING id`),
-    `ALTER TABLE ${t} ALTER COLUMN body TYPE TEXT USING ${slow}`,
+    `ALTER TABLE ${t} ALTER COLUMN body TYPE TEXT USING ${slow} DISCARD HISTORY`,
   ]) {
     assert.match((await root.sql(`SET statement_timeout = 50; ${sql}`)).error?.hint ?? '', /in batches/);
     await root.ok(`ALTER TABLE ${t} DISMISS BACKFILL`);
