@@ -199,6 +199,17 @@ static size_t find_credit(
     return c->max_held == 0 ? c->limit : KL_MIN(c->limit, c->max_held - KL_MIN(held, c->max_held));
 }
 
+/* Marks the consumer's messages in the requested partitions as those of earlier batches. Requires state_lock. */
+static void supersede_batches(const struct kl_topic__state *s, const struct kl_consume *c) {
+    for (uint32_t i = 0; i < (c->partition >= 0 ? 1 : kl_topic__count(s)); i++) {
+        uint32_t partition = c->partition >= 0 ? (uint32_t)c->partition : kl_topic__at(s, i);
+        struct kl_progress *p = kl_topic__cached_group(s, partition, c->group);
+        if (p != NULL) {
+            kl_progress_supersede(p, c->consumer);
+        }
+    }
+}
+
 /* Leases messages from the requested partitions. Even after an error, *ret_n messages are leased. Requires
  * state_lock. */
 static enum kl_rc lease_messages(struct kl_topic_log *ts, struct kl_topic__state *s, struct kl_consume *c,
@@ -219,8 +230,11 @@ static enum kl_rc lease_messages(struct kl_topic_log *ts, struct kl_topic__state
     /* a consumer that has reached its lease limit should retry at the time `until`, by which its current leases have
      * expired */
     c->next_due_ns = c->full ? until : INT64_MAX;
+    const struct kl_lease_terms terms = {c->consumer, now, until, ++s->turns, c->max_held > 0};
+    if (!terms.is_streamed) {
+        supersede_batches(s, c);
+    }
     if (is_fair) {
-        const struct kl_lease_terms terms = {c->consumer, now, until, ++s->turns};
         *ret_n = n = kl_topic__fair_take(ts, s, c, &terms, ret, limit);
     }
 
@@ -238,6 +252,7 @@ static enum kl_rc lease_messages(struct kl_topic_log *ts, struct kl_topic__state
             size_t got =
                 kl_progress_take(p, c->consumer, kl_topic__log(s, partition)->end, now, until, leases, limit - n);
             for (size_t k = 0; k < got; k++) {
+                kl_progress_set_batch(p, leases[k].offset, &terms);
                 ret[n++] = (struct kl_topic__selected){partition, leases[k]};
             }
             *ret_n = n;

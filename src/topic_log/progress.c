@@ -14,13 +14,16 @@ struct slot {
     uint64_t offset;
     int64_t due; /* time from which the message may be delivered or redelivered */
     uint64_t consumer;
-    char *reason;          /* reason for the last nack, or NULL */
-    uint64_t queue, batch; /* set by kl_progress_take_one, and otherwise 0 */
-    uint64_t history;      /* hash of all fair batches that have contained the message */
-    uint64_t holders;      /* Bloom filter of the consumers of those batches, or 0 if they are unknown */
+    char *reason;     /* reason for the last nack, or NULL */
+    uint64_t queue;   /* set by kl_progress_take_one, and otherwise 0 */
+    uint64_t batch;   /* the batch of the current lease, or 0 if it is unknown */
+    uint64_t history; /* hash of all fair batches that have contained the message */
+    uint64_t holders; /* Bloom filter of the consumers of those batches, or 0 if they are unknown */
     uint32_t deliveries;
-    bool is_repeated;  /* the consumer may also have received the message in an earlier batch */
-    bool is_uncertain; /* that batch may be from before the group was loaded, so its messages are unknown */
+    bool is_repeated;   /* the consumer may also have received the message in an earlier batch */
+    bool is_uncertain;  /* that batch may be from before the group was loaded, so its messages are unknown */
+    bool is_streamed;   /* see kl_lease_terms; false for a restored lease, whose response may have been lost */
+    bool is_superseded; /* the consumer may have requested a later batch */
     bool claimed;
     bool needs_requeue;
 };
@@ -188,6 +191,7 @@ static bool is_due(const struct slot *s, int64_t now) { return !s->claimed && s-
 static struct kl_lease lease_slot(struct kl_progress *p, struct slot *s, uint64_t consumer, int64_t until) {
     s->due = until;
     s->batch = 0;
+    s->is_streamed = s->is_superseded = false;
     s->consumer = consumer;
     p->first_due = KL_MIN(p->first_due, until);
     return (struct kl_lease){.offset = s->offset, .deliveries = ++s->deliveries};
@@ -223,6 +227,22 @@ size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, 
     return n;
 }
 
+void kl_progress_supersede(struct kl_progress *p, uint64_t consumer) {
+    struct slot *s;
+    for (struct walk w = {0}; (s = next_slot(p, &w)) != NULL;) {
+        s->is_superseded |= s->consumer == consumer;
+    }
+}
+
+void kl_progress_set_batch(struct kl_progress *p, uint64_t offset, const struct kl_lease_terms *terms) {
+    struct slot *s = find_slot(p, offset);
+    s->batch = terms->batch;
+    s->is_streamed = terms->is_streamed;
+    s->is_uncertain = false;
+    s->is_repeated = s->deliveries > 1; /* in case the topic becomes fair */
+    s->history = terms->batch * HISTORY_FACTOR + s->deliveries;
+}
+
 /* Adds a batch to the history of a message that is about to be leased. */
 static void record_batch(struct slot *s, const struct kl_lease_terms *terms) {
     if (s->deliveries == 0) {
@@ -253,6 +273,7 @@ bool kl_progress_take_one(
     record_batch(s, terms);
     *ret = lease_slot(p, s, terms->consumer, terms->until);
     s->batch = terms->batch;
+    s->is_streamed = terms->is_streamed;
     return true;
 }
 
@@ -437,21 +458,18 @@ bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset) {
 }
 
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto, bool is_fair) {
-    /* In fair delivery, only the named message's batch shows which lower offsets the consumer received before it. An
-     * offset that was never delivered names no message, and covers all batches. */
+    /* Naming a message proves that its batch has arrived. Any other batch may have been lost or only prefetched. */
     const struct slot *named = find_slot(p, upto);
     bool is_held = named != NULL && named->consumer == consumer;
-    uint64_t last_batch = UINT64_MAX;
-    if (is_held && named->batch != 0 && !named->is_uncertain) {
-        last_batch = named->batch;
-    } else if (is_fair && upto < KL_MAX(p->next, p->untracked_end)) {
+    uint64_t batch = is_held ? named->batch : 0;
+    if (is_fair && (batch == 0 || named->is_uncertain) && upto < KL_MAX(p->next, p->untracked_end)) {
         p->needs_single_batches |= is_held && upto > 0 && kl_progress_last_held(p, consumer, upto - 1) != UINT64_MAX;
         return is_held && kl_progress_ack_one(p, upto);
     }
 
     /* The request does not show which delivery of a repeated message the consumer has processed. Only the messages that
      * accompanied it each time are certain to have preceded it. */
-    bool is_ambiguous = is_held && named->batch != 0 && named->is_repeated;
+    bool is_ambiguous = is_fair && is_held && named->is_repeated;
     uint64_t history = is_ambiguous ? named->history : 0;
 
     uint64_t n_open = p->n_open;
@@ -461,8 +479,8 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
         size_t n_remaining = 0;
         for (size_t k = 0; k < b->n_slots; k++) {
             struct slot s = b->slots[k];
-            bool precedes = s.batch <= last_batch && (!is_ambiguous || s.history == history);
-            if (s.offset <= upto && s.consumer == consumer && precedes) {
+            bool was_received = is_held ? s.batch == batch || (s.is_streamed && s.batch < batch) : !s.is_superseded;
+            if (s.offset <= upto && s.consumer == consumer && was_received && (!is_ambiguous || s.history == history)) {
                 set_bits(p, b, s.offset, s.offset + 1, true);
             } else {
                 b->slots[k] = b->slots[n_remaining];
@@ -771,6 +789,7 @@ void kl_progress_restore_leases(struct kl_progress *p, struct kl_slice leases, i
                 s->consumer = consumer;
                 s->deliveries = deliveries;
                 s->batch = batch;
+                s->is_superseded = true;
                 s->history = batch * HISTORY_FACTOR + deliveries; /* earlier batches are not replicated */
                 s->is_repeated = deliveries > 1;
                 p->first_due = KL_MIN(p->first_due, due);

@@ -65,8 +65,13 @@ size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, 
 struct kl_lease_terms {
     uint64_t consumer;
     int64_t now, until;
-    uint64_t batch; /* increases with each batch of a fair topic */
+    uint64_t batch;   /* increases with each batch */
+    bool is_streamed; /* the consumer cannot receive a later batch without this one */
 };
+/* Records that a consumer has requested a new batch, so that its current messages are not in its latest one. */
+void kl_progress_supersede(struct kl_progress *p, uint64_t consumer);
+/* Records the batch of a message that kl_progress_take has just leased. */
+void kl_progress_set_batch(struct kl_progress *p, uint64_t offset, const struct kl_lease_terms *terms);
 /* Leases a message that was removed from a queue (fair.h), and returns false if it is not available. An open message
  * remembers `queue` in either case. An undelivered one requires a free slot. */
 bool kl_progress_take_one(
@@ -123,11 +128,11 @@ enum kl_rc kl_progress_claim(struct kl_progress *p, uint64_t offset, struct kl_e
 /* Releases the reservation made by kl_progress_claim. Returns false if the message is acknowledged or was not
  * claimed. */
 bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset);
-/* Acknowledges the messages up to and including `upto` that were last delivered to this consumer. Messages of other
- * consumers are not affected, because their processing may have failed. In a fair topic, neither are those of batches
- * after the one that contained `upto`, which the consumer may have prefetched; if that batch is unknown, or may be
- * from before the group was loaded, at most `upto` itself is acknowledged. If the consumer has received `upto`
- * repeatedly, only messages with the same batches are acknowledged. Returns the count. */
+/* Acknowledges the messages of one batch of this consumer, up to and including `upto`: the batch that contained `upto`,
+ * or the latest one if the consumer does not hold that message. Earlier batches are covered only if they were streamed.
+ * In a fair topic, if the batch of a delivered `upto` is unknown, or may be from before the group was loaded, at most
+ * `upto` itself is acknowledged. If a fair topic has delivered `upto` to the consumer repeatedly, only messages with
+ * the same batches are acknowledged. Returns the count. */
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto, bool is_fair);
 /* Returns the highest offset up to `upto` that was last delivered to this consumer and is open, or UINT64_MAX. */
 uint64_t kl_progress_last_held(const struct kl_progress *p, uint64_t consumer, uint64_t upto);

@@ -149,10 +149,12 @@ struct kl_consume {
     bool exhausted_only; /* take only messages that were delivered max_deliveries times; requires a single partition */
     /* start position for a group that is new in the partition, or for a read without a group */
     enum kl_topic_start start;
-    uint64_t offset;  /* start offset for KL_START_OFFSET */
-    int64_t time_ms;  /* start time for KL_START_TIME */
-    size_t limit;     /* maximum number of messages, from 1 to KL_CONSUME_MAX */
-    size_t max_held;  /* maximum number of leases that the consumer may hold, including new ones; 0 means unlimited */
+    uint64_t offset; /* start offset for KL_START_OFFSET */
+    int64_t time_ms; /* start time for KL_START_TIME */
+    size_t limit;    /* maximum number of messages, from 1 to KL_CONSUME_MAX */
+    /* For a consumer on a WebSocket, the maximum number of leases that it may hold, including new ones. 0 for a
+     * consumer that polls, which has no limit and may lose a response. */
+    size_t max_held;
     size_t max_bytes; /* delivery stops after this many bytes; 0 means KL_CONSUME_BYTES */
     /* Optional callback that runs after the last message, to commit the changes that belong to the response. If it
      * fails, all messages count as not delivered. */

@@ -11,7 +11,7 @@ export interface ConsumerClient extends Client {
    * lease expires.
    */
   consumeBatch<T = Record<string, unknown>>(request: ConsumeRequest): Promise<ConsumeResponse<T>>;
-  /** Acknowledges the messages that `consumeBatch` returned for a partition, up to and including `uptoOffset`. */
+  /** Acknowledges the messages of one `consumeBatch` call in a partition, up to and including `uptoOffset`. */
   ack(topic: string, groupId: string, partitionId: number, uptoOffset: number): Promise<TopicAckResponse>;
   /**
    * Creates a consumer that calls a handler for each message, and stops at the first failure. `runConsumer` adds

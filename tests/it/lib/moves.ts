@@ -283,15 +283,10 @@ export class MoveLoad {
         assert.equal(this.consumed.get(position) ?? content, content);
         this.consumed.set(position, content);
       }
-      // An ACK up to the last offset would include the messages of a response that was lost in a crash.
       for (const partition_id of new Set(messages.map((m) => m.partition_id))) {
-        let upto_offset = acknowledged.get(partition_id) ?? -1;
-        while (this.consumed.has(`${partition_id}:${upto_offset + 1}`)) {
-          upto_offset++;
-        }
-        if (upto_offset < 0) {
-          continue;
-        }
+        const upto_offset = Math.max(
+          ...messages.filter((m) => m.partition_id === partition_id).map((m) => Number(m.offset)),
+        );
         const ack = await this.send<Row>(worker, 'topics/ack', { ...group, partition_id, upto_offset });
         acknowledged.set(partition_id, Number(ack.acknowledged_offset));
       }

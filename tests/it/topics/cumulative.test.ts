@@ -1,4 +1,4 @@
-// Tests ACK UPTO without a partition, while the consumer holds messages of several partitions.
+// Tests which messages ACK UPTO covers, while the consumer holds those of several partitions or batches.
 //
 // Options: { singleGroup: 'topic order' }
 import assert from 'node:assert/strict';
@@ -6,7 +6,7 @@ import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
 for (const isSharded of [false, true]) {
-  test(`the offset of a message needs its partition ${isSharded ? 'with' : 'without'} sharding`, async (t) => {
+  test(`UPTO covers one batch, and needs its partition ${isSharded ? 'with' : 'without'} sharding`, async (t) => {
     const server = await Server.start();
     t.after(() => server.stop());
     const root = server.root();
@@ -40,5 +40,32 @@ for (const isSharded of [false, true]) {
     await root.all(`EXECUTE AS USER 'ann' (INSERT INTO app.asks VALUES (2)); CONSUME FROM app.jobs GROUP 'g'`);
     await root.fail(`${ack} ${last.offset}`, undefined, /must specify the message's partition/);
     assert.equal(await lag(), 1);
+
+    // The response to the first poll of each group is lost.
+    for (const fair of [false, true]) {
+      const topic_id = `app.lost_${fair}`;
+      await root.all(
+        `CREATE TOPIC ${topic_id} WITH (fair = ${fair}); ${`PUBLISH TO ${topic_id} VALUE 'v';`.repeat(5)}`,
+      );
+      const open = async (group: string) =>
+        Number(
+          await root.value(
+            `SELECT sum(lag) FROM system.topic_groups WHERE topic_id = '${topic_id}' AND group_id = '${group}'`,
+          ),
+        );
+      const post = async (route: string, body: object) =>
+        (await root.post(`/v1/api/topics/${route}`, { topic_id, group_id: 'http', ...body })).text();
+      for (let i = 0; i < 2; i++) {
+        await post('consume', { start: 'Earliest', limit: 3, timeout_seconds: 0 });
+        await root.ok(`CONSUME FROM ${topic_id} GROUP 'sql' FROM EARLIEST LIMIT 3`);
+      }
+      for (let i = 0; i < 2; i++) {
+        await post('ack', { partition_id: 0, upto_offset: 4 });
+        await root.ok(`ACK ${topic_id} GROUP 'sql' PARTITION 0 UPTO OFFSET 1000`);
+        assert.deepEqual([await open('http'), await open('sql')], [3, 3]);
+      }
+      await post('ack', { partition_id: 0, upto_offset: 2 });
+      assert.equal(await open('http'), 0, 'an offset in an earlier batch proves that it has arrived');
+    }
   });
 }
