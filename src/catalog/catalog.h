@@ -837,11 +837,15 @@ struct kl_topic_options {
     uint32_t max_deliveries;                     /* maximum number of deliveries per message; 0 means unlimited */
     /* Topic ("ns.topic") that receives the messages that reach max_deliveries. If NULL, they are discarded. */
     const char *dead_letter;
-    bool fair; /* groups receive messages round-robin across users */
+    bool fair;                 /* groups receive messages round-robin across users */
+    bool keeps_unacknowledged; /* retention_seconds does not remove a message that a group has not acknowledged */
 };
 #define KL_TOPIC_DEFAULTS                                                                                              \
-    ((struct kl_topic_options){                                                                                        \
-        .partitions = 1, .retention_seconds = 604800, .retention_bytes = 1u << 30, .visibility_seconds = 60})
+    ((struct kl_topic_options){.partitions = 1,                                                                        \
+        .retention_seconds = 604800,                                                                                   \
+        .retention_bytes = 1u << 30,                                                                                   \
+        .visibility_seconds = 60,                                                                                      \
+        .keeps_unacknowledged = true})
 #define KL_TOPIC_PARTITIONS_MAX 1024
 #define KL_TOPIC_SOURCES_MAX 64
 #define KL_TOPIC_VISIBILITY_MAX 86400

@@ -53,7 +53,10 @@ static enum kl_rc drop_sources(struct kl__ddl *d, struct kl_topic *topic, struct
 static struct kl_topic_options new_options(const struct kl_topic *topic, const struct kl_plan_topic *t) {
     struct kl_topic_options o = topic->options;
     const struct kl_topic_options *to = &t->options;
-    o.retention_seconds = t->specified & KL_TOPIC_RETENTION_SECONDS ? to->retention_seconds : o.retention_seconds;
+    if (t->specified & KL_TOPIC_RETENTION_SECONDS) {
+        o.retention_seconds = to->retention_seconds;
+        o.keeps_unacknowledged = to->keeps_unacknowledged;
+    }
     o.retention_bytes = t->specified & KL_TOPIC_RETENTION_BYTES ? to->retention_bytes : o.retention_bytes;
     o.visibility_seconds = t->specified & KL_TOPIC_VISIBILITY ? to->visibility_seconds : o.visibility_seconds;
     o.max_deliveries = t->specified & KL_TOPIC_MAX_DELIVERIES ? to->max_deliveries : o.max_deliveries;

@@ -71,8 +71,10 @@ static enum kl_topic_start start_of(const struct kl_plan_topic *p) {
         return KL_START_OFFSET;
     case KL_FROM_TIME:
         return KL_START_TIME;
-    default:
+    case KL_FROM_LATEST:
         return p->group.len > 0 ? KL_START_LATEST : KL_START_NEWEST;
+    default:
+        return p->group.len > 0 ? kl_topic_default_start() : KL_START_NEWEST;
     }
 }
 

@@ -94,7 +94,10 @@ static const struct {
         "messages to another topic."},
     [KL_PROBLEM_GROUP_BEHIND] = {"group_behind", false,
         "Check that the workers of this group are running, and add workers if the lag grows. Messages that exceed the "
-        "topic's retention are deleted even if the group has not read them."},
+        "topic's retention limits are deleted even if the group has not read them."},
+    [KL_PROBLEM_GROUP_LOST] = {"group_lost", true,
+        "Redo the work of those messages from their tables. Then raise the topic's retention limits, or set its "
+        "dead_letter. If the group is not needed, remove it with ALTER TOPIC … DROP GROUP."},
     [KL_PROBLEM_JOB_FAILED] = {"job_failed", false, "Fix the cause, then run the job again."},
     [KL_PROBLEM_JOB_WAITS] = {"job_waits", false, "Check which jobs are running. KILL JOB cancels a job."},
     [KL_PROBLEM_JOB_OVERDUE] = {"job_overdue", false,
@@ -399,12 +402,14 @@ struct backlog {
     int64_t oldest_ms;           /* when the oldest unacknowledged message was written */
     struct kl_topic_group worst; /* the stalled partition with the oldest message */
     bool unread;                 /* true if no worker reads the partition in `worst` */
+    uint64_t lost;               /* lost messages in all partitions */
+    int64_t lost_us;             /* time of the last loss that is still reported, or 0 */
 };
 
 /* Adds one partition of a group to the map of backlogs in `ctx`. */
 static void add_group(void *ctx, const struct kl_topic_group *g) {
     struct kl_map *groups = ctx;
-    if (g->lag == 0) {
+    if (g->lag == 0 && g->trimmed == 0) {
         return;
     }
     struct backlog *b = kl_map_get(groups, g->name);
@@ -413,6 +418,11 @@ static void add_group(void *ctx, const struct kl_topic_group *g) {
         kl_map_put(groups, g->name, b);
     }
     b->lag += g->lag;
+    b->lost += g->trimmed;
+    /* A loss is reported for a day, and for as long as the group has acknowledged nothing after it. */
+    if (kl_clock_wall_us() - g->lost_us < KL_US_PER_DAY || g->changed_us < g->lost_us + MINUTE_US) {
+        b->lost_us = KL_MAX(b->lost_us, g->lost_us);
+    }
     if (g->oldest_ms == 0) {
         return;
     }
@@ -434,7 +444,30 @@ static void add_group(void *ctx, const struct kl_topic_group *g) {
     b->stalled_lag += g->lag;
 }
 
-/* Reports at most one problem for a group. A stalled partition takes precedence over a large lag. */
+/* Reports a problem of a group of l->topic, whose message and page are set. */
+static void report_for_group(struct checker *l, enum kl_problem_kind kind, struct kl_slice name, int64_t since_us) {
+    kl_buf_puts(&l->sql, "SELECT * FROM system.topic_groups WHERE topic_id = ");
+    kl_text_to_sql(l->topic->qualified, &l->sql);
+    kl_buf_puts(&l->sql, " AND group_id = ");
+    kl_text_to_sql(name, &l->sql);
+    report(l, kind, name, since_us);
+}
+
+/* Reports the messages that a group has lost. check_connector reports those of a connector. */
+static void report_loss(struct checker *l, struct kl_slice name, const struct backlog *b) {
+    if (b->lost_us == 0 || kl_slice_starts_with(name, KL_S(KL_CONNECTOR_GROUP_PREFIX))) {
+        return;
+    }
+    kl_buf_printf(&l->message, "Group %.*s has lost %llu unacknowledged message%s of %.*s", KL_FMT(name),
+        (unsigned long long)b->lost, b->lost == 1 ? "" : "s", KL_FMT(l->topic->qualified));
+    kl_buf_puts(&l->page, "topics/");
+    kl_percent_encode(&l->page, l->topic->qualified, "");
+    kl_buf_puts(&l->page, "/groups/");
+    kl_percent_encode(&l->page, name, "");
+    report_for_group(l, KL_PROBLEM_GROUP_LOST, name, b->lost_us);
+}
+
+/* Reports at most one problem for a group's backlog. A stalled partition takes precedence over a large lag. */
 static void report_group(struct checker *l, struct kl_slice name, const struct backlog *b) {
     struct kl_slice topic = l->topic->qualified;
     /* check_connector reports a stalled connector, with the cause. */
@@ -465,14 +498,10 @@ static void report_group(struct checker *l, struct kl_slice name, const struct b
         kl_buf_puts(&l->page, "/groups/");
         kl_percent_encode(&l->page, name, "");
     }
-    kl_buf_puts(&l->sql, "SELECT * FROM system.topic_groups WHERE topic_id = ");
-    kl_text_to_sql(topic, &l->sql);
-    kl_buf_puts(&l->sql, " AND group_id = ");
-    kl_text_to_sql(name, &l->sql);
-    report(l, kind, name, (stalled > 0 ? b->worst.oldest_ms : b->oldest_ms) * 1000);
+    report_for_group(l, kind, name, (stalled > 0 ? b->worst.oldest_ms : b->oldest_ms) * 1000);
 }
 
-/* Reports consumer groups that are stalled or far behind. */
+/* Reports consumer groups that are stalled or far behind, or have lost messages. */
 static void check_topics(struct checker *l) {
     for (size_t i = 0; i < kl_cat_n_topics(l->cat); i++) {
         struct kl_topic *t = kl_cat_topic_at(l->cat, i);
@@ -483,6 +512,7 @@ static void check_topics(struct checker *l) {
         (void)kl_topic_groups(l->engine->topics, t, add_group, &groups, &err);
         for (size_t it = 0; (g = kl_map_next(&groups, &it));) {
             report_group(l, kl_slice(g->key, g->key_len), g->value);
+            report_loss(l, kl_slice(g->key, g->key_len), g->value);
             free(g->value);
         }
         kl_map_deinit(&groups);

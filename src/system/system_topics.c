@@ -141,6 +141,7 @@ static enum kl_rc put_topic(struct kl__sys *r, struct kl_topic *t, struct kl_err
     put_sources(r, t);
     KL_TRY(put_lag(r, t, err));
     kl__sys_bool(r, o->fair);
+    kl__sys_bool(r, o->keeps_unacknowledged);
     return kl__sys_rc(r);
 }
 
@@ -178,6 +179,8 @@ static void group_row(void *ctx, const struct kl_topic_group *g) {
     kl__sys_put(x->output, g->lag > 0 ? kl_val_i64((int64_t)g->acknowledged) : kl_val_null(KL_T_BIGINT));
     kl__sys_put(x->output, g->lag > 0 ? kl_val_int(KL_T_INT, g->deliveries) : kl_val_null(KL_T_INT));
     kl__sys_optional(x->output, KL_T_TEXT, kl_slice_str(g->reason));
+    bool is_connector = kl_slice_starts_with(g->name, KL_S(KL_CONNECTOR_GROUP_PREFIX));
+    kl__sys_put(x->output, is_connector ? kl_val_null(KL_T_BIGINT) : kl_val_i64((int64_t)g->trimmed));
 }
 
 static enum kl_rc put_groups(struct kl__sys *r, struct kl_topic *t, struct kl_err *err) {

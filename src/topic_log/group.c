@@ -4,7 +4,9 @@
  *
  *     format u8 (1) | time of the last change in microseconds, u64 little-endian | output of kl_progress_encode
  *
- * Format 2, which only sharding uses, has the generation, a u64, after the time.
+ * Format 2, which only sharding uses, has the generation, a u64, after the time. Format 3, for a group that has lost
+ * messages, has the generation and then the time of the last loss, a u64. A dropped group leaves a tombstone, which is
+ * the single byte 4, so that a worker that still runs does not receive all messages again.
  *
  * The acknowledgments above the floor are bitmaps (kl_progress_flush) of the same record kind. Their keys extend the
  * group's key with NUL | first offset u64 big-endian. A name contains no NUL, so they directly follow its record.
@@ -15,6 +17,7 @@
  *
  * All group records of a topic are loaded when the first one is needed. A group that is not in memory after that is
  * new. */
+#include "base/format.h"
 #include "topic_log/export.h"
 #include "topic_log/internal.h"
 
@@ -23,6 +26,8 @@
 
 #define FORMAT 1
 #define FORMAT_GENERATION 2
+#define FORMAT_LOSS 3
+#define TOMBSTONE "\4"
 #define COMMIT_NS (30ll * 1000000000) /* lease extension that gives a transaction time to commit its acknowledgment */
 
 /* ---- argument validation ---- */
@@ -100,6 +105,12 @@ bool kl_topic__split_bitmap_key(struct kl_slice *name, uint64_t *ret_first) {
     return true;
 }
 
+struct kl_slice kl_topic__tombstone(void) {
+    return KL_S(TOMBSTONE);
+}
+
+bool kl_topic__is_tombstone(struct kl_slice record) { return kl_slice_eq(record, KL_S(TOMBSTONE)); }
+
 struct kl_progress *kl_topic__group_decode(struct kl_slice record, uint64_t end) {
     struct group *group = kl_xcalloc(1, sizeof(*group));
     struct kl_progress *p = &group->progress;
@@ -108,9 +119,11 @@ struct kl_progress *kl_topic__group_decode(struct kl_slice record, uint64_t end)
     kl_reader_init(&r, record);
     uint8_t format = kl_read_u8(&r);
     kl_read_le64(&r);
-    group->generation = format == FORMAT_GENERATION ? kl_read_le64(&r) : 0;
-    p->corrupt = r.failed || (format != FORMAT && format != FORMAT_GENERATION) ||
+    group->generation = format != FORMAT ? kl_read_le64(&r) : 0;
+    int64_t lost_us = format == FORMAT_LOSS ? (int64_t)kl_read_le64(&r) : 0;
+    p->corrupt = r.failed || format < FORMAT || format > FORMAT_LOSS ||
                  kl_progress_decode(p, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &err) != KL_OK;
+    p->lost_us = lost_us;
     p->stored = true;
     p->untracked_end = end;
     return p;
@@ -149,7 +162,8 @@ static enum kl_rc load_groups(
         if (partition > last) {
             break;
         }
-        if (!kl_topic__has_log(s, partition) || kl_topic__check_group(name, NULL) != KL_OK) {
+        if (!kl_topic__has_log(s, partition) || kl_topic__check_group(name, NULL) != KL_OK ||
+            kl_topic__is_tombstone(kl_iter_value(it))) {
             kl_iter_next(it);
             continue;
         }
@@ -214,7 +228,11 @@ enum kl_rc kl_topic__find_group(struct kl_topic_log *ts, struct kl_topic__state 
             "GROUP",
             KL_FMT(name), partition);
     }
+    uint64_t trimmed = p->trimmed;
     kl_progress_trim(p, kl_topic__log(s, partition)->begin);
+    if (p->trimmed > trimmed) {
+        p->lost_us = kl_clock_wall_us();
+    }
     *ret = p;
     return KL_OK;
 }
@@ -233,10 +251,16 @@ void kl_topic__forget_group(struct kl_topic__state *s, uint32_t partition, struc
     }
 }
 
+/* No group has a tombstone in an older format, whose servers do not know KL_START_UNSEEN. */
+enum kl_topic_start kl_topic_default_start(void) {
+    return kl_format() >= KL_FORMAT_0_3 ? KL_START_UNSEEN : KL_START_EARLIEST;
+}
+
 uint64_t kl_topic__starting_offset(const struct kl_consume *c, const struct kl_topic__log *l) {
     switch (c->start) {
     case KL_START_EARLIEST:
     case KL_START_NEWEST:
+    case KL_START_UNSEEN:
         return l->begin;
     case KL_START_OFFSET:
         return KL_MAX(l->begin, KL_MIN(c->offset, l->end));
@@ -267,12 +291,34 @@ static enum kl_rc check_group_limit(const struct kl_topic__state *s, struct kl_e
         KL_GROUP_PARTITIONS_MAX);
 }
 
+/* Finds the first offset of a group that is not in memory. Any stored record means that the group was dropped, because
+ * the commit of its tombstone may still be in progress. */
+static enum kl_rc find_start(struct kl_topic_log *ts, const struct kl_topic__state *s, uint32_t partition,
+    const struct kl_consume *c, uint64_t *ret, struct kl_err *err) {
+    *ret = kl_topic__starting_offset(c, kl_topic__log(s, partition));
+    if (c->start != KL_START_UNSEEN) {
+        return KL_OK;
+    }
+
+    kl_auto_buf key = {0};
+    struct kl_pinned record;
+    kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, s->id, partition, c->group);
+    enum kl_rc rc = kl_kv_get(ts->store, NULL, KL_CF_META, kl_buf_view(&key), &record, err);
+    if (rc == KL_OK) {
+        kl_pinned_release(&record);
+        *ret = kl_topic__log(s, partition)->end;
+    }
+    return kl_ignore_missing(rc);
+}
+
 enum kl_rc kl_topic__find_or_create_group(struct kl_topic_log *ts, struct kl_topic__state *s, uint32_t partition,
     struct kl_consume *c, struct kl_progress **ret, struct kl_err *err) {
     enum kl_rc rc = kl_topic__find_group(ts, s, partition, c->group, ret, err);
     if (rc == KL_E_NOT_FOUND) {
+        uint64_t start;
         KL_TRY(check_group_limit(s, err));
-        *ret = create_group(s, partition, c->group, kl_topic__starting_offset(c, kl_topic__log(s, partition)));
+        KL_TRY(find_start(ts, s, partition, c, &start, err));
+        *ret = create_group(s, partition, c->group, start);
         rc = KL_OK;
     }
     c->began |= rc == KL_OK && !(*ret)->stored;
@@ -469,6 +515,16 @@ void kl_topic_return(struct kl_topic_log *ts, struct kl_topic *t, struct kl_slic
     replicate_leases(ts, t, group);
 }
 
+/* Acknowledges a message that no consumer has processed, and counts it. Returns false if it was acknowledged before. */
+static bool discard(struct kl_progress *p, uint64_t offset) {
+    if (!kl_progress_ack_one(p, offset)) {
+        return false;
+    }
+    p->trimmed++;
+    p->lost_us = kl_clock_wall_us();
+    return true;
+}
+
 /* Applies an operation to a group's progress. Returns the number of messages that it acknowledged. */
 static size_t apply_op(struct kl_progress *p, const struct kl_topic_op *op) {
     switch (op->kind) {
@@ -476,13 +532,10 @@ static size_t apply_op(struct kl_progress *p, const struct kl_topic_op *op) {
         return op->consumer == p->epoch && kl_progress_ack_one(p, op->offset);
     case KL_TOPIC_ACK:
         p->epoch = 0; /* the owner of a cursor must stop retrying a message that an operator has skipped */
-        return kl_progress_ack_one(p, op->offset);
+        return op->is_loss ? discard(p, op->offset) : kl_progress_ack_one(p, op->offset);
     case KL_TOPIC_ACK_UPTO:
         return kl_progress_ack_upto(p, op->consumer, op->offset, op->topic->options.fair);
-    case KL_TOPIC_SEEK:
-        kl_progress_seek(p, op->offset);
-        return 0;
-    default: /* KL_TOPIC_KEEP persists the group's progress without changing it */
+    default: /* KL_TOPIC_KEEP persists the group's progress without changing it, and the caller applies a seek */
         return 0;
     }
 }
@@ -497,10 +550,17 @@ static bool writes_same_record(const struct kl_topic_op *a, const struct kl_topi
 }
 
 void kl_topic__group_encode(const struct kl_progress *p, uint64_t generation, struct kl_buf *out) {
-    kl_buf_u8(out, generation != 0 ? FORMAT_GENERATION : FORMAT);
+    uint8_t format = generation != 0 ? FORMAT_GENERATION : FORMAT;
+    if (p->lost_us != 0 && kl_format() >= KL_FORMAT_0_3) {
+        format = FORMAT_LOSS;
+    }
+    kl_buf_u8(out, format);
     kl_buf_le64(out, (uint64_t)kl_clock_wall_us());
-    if (generation != 0) {
+    if (format != FORMAT) {
         kl_buf_le64(out, generation);
+    }
+    if (format == FORMAT_LOSS) {
+        kl_buf_le64(out, (uint64_t)p->lost_us);
     }
     kl_progress_encode(p, out);
 }
@@ -553,7 +613,11 @@ enum kl_rc kl_topic__put_ack(struct kl_topic_log *ts, struct kl_topic__state *s,
         kl_progress_seek(p, 0); /* empties the bitmaps, so that the flush deletes them */
         kl_progress_flush(p, put_bitmap, &(struct bitmap_writer){kl_buf_view(&key), batch});
         kl_topic__forget_group(s, op->partition, op->group);
-        kl_batch_del(batch, KL_CF_META, kl_buf_view(&key));
+        if (kl_format() >= KL_FORMAT_0_3 && !kl_slice_starts_with(op->group, KL_S(KL_CONNECTOR_GROUP_PREFIX))) {
+            kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_topic__tombstone());
+        } else {
+            kl_batch_del(batch, KL_CF_META, kl_buf_view(&key));
+        }
     } else if (rc == KL_OK) {
         size_t n = apply_op(p, op);
         ts->acknowledged += n;
@@ -561,6 +625,8 @@ enum kl_rc kl_topic__put_ack(struct kl_topic_log *ts, struct kl_topic__state *s,
             op->result->offset += n;
         }
         if (op->kind == KL_TOPIC_SEEK) {
+            /* Moving to a message that is already deleted is not a loss. */
+            kl_progress_seek(p, KL_MAX(op->offset, kl_topic__log(s, op->partition)->begin));
             start_generation(s, p);
             kl_topic__wake(s, (int)op->partition);
         }
@@ -619,6 +685,7 @@ static enum kl_rc measure_group(
         g->next = p->next;
         g->lag = kl_progress_lag(p, end);
         g->trimmed = p->trimmed;
+        g->lost_us = p->lost_us;
         g->in_flight = n.in_flight;
         g->consumers = n.consumers;
         g->deliveries = kl_progress_deliveries(p, p->floor);
@@ -656,7 +723,7 @@ enum kl_rc kl_topic_groups(struct kl_topic_log *ts, struct kl_topic *t,
         struct kl_topic_group g = {0};
         struct kl_reader record;
         g.name = read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &g.partition);
-        if (kl_topic__split_bitmap_key(&g.name, &(uint64_t){0})) {
+        if (kl_topic__split_bitmap_key(&g.name, &(uint64_t){0}) || kl_topic__is_tombstone(kl_iter_value(it))) {
             continue;
         }
         kl_reader_init(&record, kl_iter_value(it));
@@ -706,6 +773,25 @@ enum kl_rc kl_topic__find_needed(struct kl_topic_log *ts, const struct kl_topic 
     return rc;
 }
 
+enum kl_rc kl_topic__find_lowest_floor(
+    struct kl_topic_log *ts, const struct kl_topic *t, uint32_t partition, uint64_t *ret, struct kl_err *err) {
+    struct kl_topic__state *s;
+    const struct kl_map_entry *e;
+    *ret = UINT64_MAX;
+    enum kl_rc rc = lock_groups(ts, t, &s, err);
+    for (size_t it = 0; rc == KL_OK && (e = kl_map_next(&s->groups, &it));) {
+        const struct kl_progress *p = e->value;
+        uint32_t found;
+        struct kl_slice name;
+        kl_topic__read_group_id(kl_slice(e->key, e->key_len), &found, &name);
+        if (found == partition) {
+            *ret = KL_MIN(*ret, p->corrupt ? 0 : p->floor);
+        }
+    }
+    pthread_mutex_unlock(&ts->state_lock);
+    return rc;
+}
+
 enum kl_rc kl_topic__put_evicted(struct kl_topic_log *ts, struct kl_topic__state *s, uint32_t partition,
     struct kl_slice offsets, struct kl_batch *batch, struct kl_err *err) {
     KL_TRY(kl_topic__read_groups(ts, s, err));
@@ -723,7 +809,7 @@ enum kl_rc kl_topic__put_evicted(struct kl_topic_log *ts, struct kl_topic__state
         uint64_t before = p->trimmed;
         struct kl_reader r;
         for (kl_reader_init(&r, offsets); r.ptr < r.end && !r.failed;) {
-            p->trimmed += kl_progress_ack_one(p, kl_read_varint(&r));
+            discard(p, kl_read_varint(&r));
         }
         if (p->trimmed > before) {
             kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, s->id, partition, name);
@@ -736,6 +822,23 @@ enum kl_rc kl_topic__put_evicted(struct kl_topic_log *ts, struct kl_topic__state
 
 /* ---- sharding ---- */
 
+/* Copies the tombstones of partition 0 to the shard partitions. */
+static enum kl_rc extend_tombstones(
+    struct kl_topic_log *ts, uint32_t topic, uint32_t n_shards, struct kl_batch *batch, struct kl_err *err) {
+    kl_auto_buf prefix = {0};
+    kl_auto_buf key = {0};
+    struct kl_iter *it = iterate_groups(ts, topic, &prefix);
+    for (; kl_iter_valid(it); kl_iter_next(it)) {
+        uint32_t partition;
+        struct kl_slice name = read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &partition);
+        for (uint32_t i = 0; partition == 0 && kl_topic__is_tombstone(kl_iter_value(it)) && i < n_shards; i++) {
+            kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, topic, KL_SHARD_PARTITION0 + i, name);
+            kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_topic__tombstone());
+        }
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
 enum kl_rc kl_topic_extend_groups(struct kl_topic_log *ts, const struct kl_topic *t, uint32_t n_shards,
     struct kl_batch *batch, size_t *n_lagging, struct kl_err *err) {
     struct kl_topic__state *s;
@@ -744,6 +847,7 @@ enum kl_rc kl_topic_extend_groups(struct kl_topic_log *ts, const struct kl_topic
     struct kl_buf key = {0};
     struct group start = {0};
     kl_progress_init(&start.progress, 0);
+    KL_TRY(extend_tombstones(ts, t->id, n_shards, batch, err)); /* a group that has returned overwrites them */
     enum kl_rc rc = lock_groups(ts, t, &s, err);
     for (size_t it = 0; rc == KL_OK && (e = kl_map_next(&s->groups, &it));) {
         uint32_t partition;

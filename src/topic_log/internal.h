@@ -142,6 +142,10 @@ void kl_topic__forget_groups(struct kl_topic__state *s);
 /* Decodes a group's stored record into a new struct kl_progress, which is marked as corrupt on failure. `end` is the
  * end offset of the partition. */
 struct kl_progress *kl_topic__group_decode(struct kl_slice record, uint64_t end);
+/* Returns true if the record is the tombstone of a dropped group. */
+bool kl_topic__is_tombstone(struct kl_slice record);
+/* Returns the record of a dropped group. */
+struct kl_slice kl_topic__tombstone(void);
 /* Appends a group's stored record. The generation is 0 without sharding. */
 void kl_topic__group_encode(const struct kl_progress *p, uint64_t generation, struct kl_buf *out);
 /* Extends the key of a group's record to that of its bitmap for the offsets from `first` on. */
@@ -188,6 +192,9 @@ struct kl_topic__needed {
 /* Finds the needed messages, with the bitmap of the block that contains `offset`. Acquires state_lock. */
 enum kl_rc kl_topic__find_needed(struct kl_topic_log *ts, const struct kl_topic *t, uint32_t partition, uint64_t offset,
     struct kl_topic__needed *ret, struct kl_err *err);
+/* Finds the lowest offset that a group has not acknowledged, or UINT64_MAX without groups. Acquires state_lock. */
+enum kl_rc kl_topic__find_lowest_floor(
+    struct kl_topic_log *ts, const struct kl_topic *t, uint32_t partition, uint64_t *ret, struct kl_err *err);
 /* Releases a message that kl_topic_claim reserved for an exclusive acknowledgment, unless it has been acknowledged.
  * Acquires state_lock. */
 void kl_topic__unclaim(struct kl_topic_log *ts, const struct kl_topic_op *op);

@@ -27,6 +27,7 @@ struct partition {
     uint64_t shift, shift_bytes;     /* added to the offsets and byte positions, modulo 2^64 */
     struct kl_skips skips;
     struct kl_map groups;  /* name -> owned struct kl_progress */
+    struct kl_map dropped; /* set of the names of dropped groups */
     struct kl_map bitmaps; /* key of the record -> owned struct bitmap */
     /* The messages that were written to a declared partition, from which its gaps follow. */
     struct kl_progress written;         /* used as a set of offsets */
@@ -120,7 +121,9 @@ static enum kl_rc survey_record(void *ctx, const struct kl_op *op, struct kl_err
         break;
     case KL_TOPIC_POSITION:
         free_progress(kl_map_del(&p->groups, x.group));
-        if (op->kind == KL_OP_PUT) {
+        if (op->kind == KL_OP_PUT && kl_topic__is_tombstone(op->value)) {
+            kl_map_put(&p->dropped, x.group, p);
+        } else if (op->kind == KL_OP_PUT) {
             struct kl_progress *g = kl_topic__group_decode(op->value, 0);
             if (g->corrupt) { /* delivering everything again loses no message */
                 kl_progress_init(g, 0);
@@ -262,6 +265,10 @@ static enum kl_rc write_positions(const struct kl_topic_load *l, struct topic *t
     for (uint32_t number = 0; number < t->n_declared; number++) {
         struct partition *p = partition_of(t, number);
         kl_progress_init(&p->written, p->begin);
+        for (size_t i = 0; (e = kl_map_next(&p->dropped, &i)) != NULL;) { /* a group that has returned overwrites it */
+            kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, t->id, number, kl_slice(e->key, e->key_len));
+            KL_TRY(put(l, KL_CF_META, kl_buf_view(&key), kl_topic__tombstone(), err));
+        }
         for (size_t i = 0; (e = kl_map_next(&p->groups, &i)) != NULL;) {
             kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, t->id, number, kl_slice(e->key, e->key_len));
             kl_buf_clear(&record);
@@ -459,6 +466,7 @@ static void free_topic(struct topic *t) {
             free(group->value);
         }
         kl_map_deinit(&p->bitmaps);
+        kl_map_deinit(&p->dropped);
         kl_skips_deinit(&p->skips);
         kl_progress_deinit(&p->written);
         kl_map_deinit(&p->groups);

@@ -45,7 +45,8 @@ struct kl_progress {
     bool needs_single_batches;    /* UPTO has left messages open, so a fair batch may have only one of those offsets */
     const struct kl_skips *skips; /* set by the caller: borrowed from the log, or NULL; these offsets have no bits */
     uint64_t epoch;               /* set by the caller, and reset to 0 by a seek; see struct kl_topic_cursor */
-    uint64_t trimmed;             /* number of unacknowledged messages that were trimmed or evicted */
+    uint64_t trimmed;             /* number of unacknowledged messages that were trimmed, evicted or discarded */
+    int64_t lost_us;              /* set by the caller: wall-clock time at which `trimmed` last grew, or 0 */
     bool stored;                  /* set by the caller: the group has a record on disk */
     bool corrupt;                 /* set by the caller: the stored record could not be decoded */
 };

@@ -321,6 +321,11 @@ static enum kl_rc sweep_partition(
         const struct bounds bounds = {.since_ms = now_ms - (int64_t)o->retention_seconds * 1000 + 1};
         KL_TRY(find_first(w->ts, w->topic, w->partition, &w->at, bounds, &unexpired, err));
     }
+    if (o->keeps_unacknowledged && unexpired > w->at.begin) {
+        uint64_t floor;
+        KL_TRY(kl_topic__find_lowest_floor(w->ts, w->topic, w->partition, &floor, err));
+        unexpired = KL_MAX(w->at.begin, KL_MIN(unexpired, floor));
+    }
     struct cut cut;
     KL_TRY(find_cut(w, unexpired, o->retention_bytes > 0 ? o->retention_bytes : UINT64_MAX, &cut, err));
 

@@ -106,6 +106,7 @@ struct kl_topic_op {
     uint32_t partition;
     uint64_t offset;
     bool exclusive; /* for KL_TOPIC_ACK: fail the commit if another commit has acknowledged the message */
+    bool is_loss;   /* for KL_TOPIC_ACK: the message is discarded, although no consumer has processed it */
     bool claimed;   /* kl_topic_claim has reserved the message for this acknowledgment */
     /* Optional output. For a published message it receives the partition and offset. For an acknowledgment, the number
      * of acknowledged messages is added to its `offset`. */
@@ -138,9 +139,12 @@ enum kl_topic_start {
     KL_START_LATEST, /* start with the next message to be published */
     KL_START_EARLIEST,
     KL_START_OFFSET,
-    KL_START_TIME,  /* start with the messages written at or after time_ms; only without a group */
-    KL_START_NEWEST /* return the most recent messages; only without a group */
+    KL_START_TIME,   /* start with the messages written at or after time_ms; only without a group */
+    KL_START_NEWEST, /* return the most recent messages; only without a group */
+    KL_START_UNSEEN /* KL_START_EARLIEST, or KL_START_LATEST for a group that was dropped; see kl_topic_default_start */
 };
+/* Returns the start of a consumer group whose request names none. */
+enum kl_topic_start kl_topic_default_start(void);
 struct kl_consume {
     struct kl_topic *topic;
     struct kl_slice group; /* consumer group; if empty, messages are read without being leased */
@@ -242,6 +246,7 @@ struct kl_topic_group {
     uint64_t acknowledged, next;       /* first unacknowledged offset, and the offset after the highest delivered one */
     uint64_t lag, in_flight;           /* number of unacknowledged messages, and how many of them are leased */
     uint64_t trimmed;                  /* unacknowledged messages that were removed, and that no cursor has reported */
+    int64_t lost_us;                   /* time at which `trimmed` was last found to have grown, or 0 */
     uint32_t consumers;                /* number of consumers that hold a lease */
     uint32_t deliveries;               /* delivery count of the first unacknowledged message */
     char reason[KL_NACK_REASON_BYTES]; /* reason for that message's last nack, or empty */

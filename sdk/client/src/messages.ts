@@ -412,7 +412,7 @@ export interface ConsumeRequest {
   group_id?: string;
   /** Distinguishes consumers that share an account, so that each acknowledges only the messages that it received. */
   consumer_id?: string;
-  /** The initial position of a new group. The default is `Latest`. */
+  /** The initial position of a new group. The default is `Earliest`, or `Latest` for a group that was dropped. */
   start?: "Latest" | "Earliest" | { Offset: number } | { offset: number };
   /** The partition to read. The default is all partitions. */
   partition_id?: number;
@@ -478,7 +478,7 @@ export interface TopicAckRequest {
   consumer_id?: string;
   /** The partition. The default is 0 with `offset`, and all partitions with `upto_offset`. */
   partition_id?: number;
-  /** Acknowledges all messages that the consumer has received, up to and including this offset. */
+  /** Acknowledges the messages of one response, up to and including this offset. */
   upto_offset?: number;
   /** Acknowledges only the message at this offset. */
   offset?: number;
@@ -860,7 +860,7 @@ export interface Consumer {
   topic_id: string;
   /** The consumer group. Each message is leased to one of the group's consumers at a time. */
   group_id: string;
-  /** The initial position of a new group. The default is `Latest`. */
+  /** The initial position of a new group. The default is `Earliest`, or `Latest` for a group that was dropped. */
   start?: "Latest" | "Earliest" | { Offset: number } | { offset: number };
   /** The partition to read. The default is all partitions. */
   partition_id?: number;

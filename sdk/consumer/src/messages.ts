@@ -9,7 +9,7 @@ export interface ConsumeRequest {
   topic: string;
   group_id: string;
   /**
-   * The start position of a new group. The default is `latest`, which selects messages after the group's first request.
+   * The start position of a new group. The default is `earliest`, or `latest` for a group that was dropped.
    */
   start?: ConsumeStart;
   /** The maximum number of messages in one response. The default is 10. */
@@ -53,7 +53,10 @@ export interface ConsumeResponse<T = Record<string, unknown>> {
   has_more: boolean;
 }
 
-export function startOnWire(start: ConsumeStart = 'latest'): 'Latest' | 'Earliest' | { Offset: number } {
+export function startOnWire(start?: ConsumeStart): 'Latest' | 'Earliest' | { Offset: number } | undefined {
+  if (start === undefined) {
+    return undefined;
+  }
   if (typeof start === 'string') {
     return start.toLowerCase() === 'earliest' ? 'Earliest' : 'Latest';
   }

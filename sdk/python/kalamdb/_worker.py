@@ -193,7 +193,7 @@ class Worker(Generic[Model]):
         self._attempts = options.get("attempts", 3)
         if not all(1 <= n <= _MAX_BATCH for n in (self._concurrency, self._prefetch, self._attempts)):
             raise ValueError(f"concurrency, prefetch and attempts must be between 1 and {_MAX_BATCH}")
-        self._start = options.get("start", "latest").capitalize()
+        self._start = {"start": options["start"].capitalize()} if "start" in options else {}
         self._order_by = options.get("order_by", _default_order)
         name = secrets.token_hex(8)
         self.login = login
@@ -270,12 +270,12 @@ class Worker(Generic[Model]):
                 if self.check and not has_worked:
                     await self.check()
                 wait = _POLL_SECONDS if has_worked else 0
-                batch = await self._post("consume", start=self._start, limit=wanted, timeout_seconds=wait)
+                batch = await self._post("consume", **self._start, limit=wanted, timeout_seconds=wait)
             except Exception as error:  # The application's token function can raise anything.
                 if not has_worked and not (isinstance(error, KalamError) and error.retryable):
                     raise
                 if isinstance(error, KalamError) and error.status == 404:
-                    self._start = "Earliest"  # If the topic is created again, no message may be missed.
+                    self._start = {"start": "Earliest"}  # If the topic is created again, no message may be missed.
                 failures += 1
                 log.warning("cannot consume %s, retrying: %s", self._member["topic_id"], error)
                 await asyncio.sleep(backoff(failures))

@@ -4,6 +4,7 @@
  *   | varint retention bytes | varint visibility seconds | varint maximum deliveries | s dead-letter topic
  *   | varint number of sources | each source: varint table ID | u8 operation | u8 payload | s filter
  *   | u8 fair
+ *   | optional: u8 keeps unacknowledged
  *
  * The upper four bits of the payload byte are the causes that the source omits. */
 #include "catalog/internal.h"
@@ -63,6 +64,9 @@ void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
         kl_buf_lstr(out, kl_slice_str(s->filter));
     }
     kl_buf_u8(out, o->fair);
+    if (o->keeps_unacknowledged) {
+        kl_buf_u8(out, o->keeps_unacknowledged);
+    }
 }
 
 /* Reads a string into the arena. Returns NULL if the string is empty. Sets r->failed on error. */
@@ -119,6 +123,7 @@ enum kl_rc kl_catalog__topic_decode(uint32_t id, struct kl_slice rec, struct kl_
     o->dead_letter = read_text(&r, &t->arena);
     read_sources(&r, t);
     o->fair = kl_read_u8(&r) != 0;
+    o->keeps_unacknowledged = r.ptr < r.end && kl_read_u8(&r) != 0;
     if (r.failed || r.ptr != r.end || format != FORMAT || !t->ns || !t->name || o->partitions == 0 ||
         o->partitions > KL_TOPIC_PARTITIONS_MAX) {
         kl_topic_unref(t);

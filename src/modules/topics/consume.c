@@ -265,8 +265,8 @@ static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct k
         persist_deliveries(f, m);
         return f->visit(f->ctx, m, err);
     }
-    if (f->dead_letter != NULL && !hidden && f->consume->group.len > 0 &&
-        (m->payload.ptr != NULL || m->reason != NULL)) {
+    bool has_failed = !hidden && (m->payload.ptr != NULL || m->reason != NULL); /* otherwise its user was erased */
+    if (has_failed && f->dead_letter != NULL && f->consume->group.len > 0) {
         struct kl_slice value = describe_failure(f, m), origin;
         const struct kl_delivery at = {.partition = m->partition, .offset = m->offset};
         if (value.ptr == NULL ||
@@ -284,6 +284,7 @@ static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct k
     if (f->consume->group.len > 0) {
         struct kl_topic_op ack = op_of(f->consume, KL_TOPIC_ACK, m->partition);
         ack.offset = m->offset;
+        ack.is_loss = has_failed && f->dead_letter == NULL;
         add_op(f, ack);
     }
     return KL_OK;

@@ -924,7 +924,7 @@ bool kl_net__reject_if_outdated(struct kl_net__request *r);
  * full. */
 enum kl_rc kl_net__put_topic_message(
     struct kl_buf *out, struct kl_slice topic, const struct kl_message *m, struct kl_err *err);
-/* Parses a consumer's start position into `x`: "Latest", "Earliest" or {"Offset": n}. Empty input means Latest. */
+/* Parses a consumer's start position into `x`: "Latest", "Earliest" or {"Offset": n}. x->group must be set. */
 enum kl_rc kl_net__read_topic_start(struct kl_slice json, struct kl_topic_request *x, struct kl_err *err);
 
 #endif

@@ -83,7 +83,11 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_topic_options *o) {
     KL_TRY(kl_sql__take_name(p, &name));
     KL_TRY(kl_sql__need_op(p, "="));
     if (kl_slice_eq(name, KL_S("retention_seconds"))) {
-        KL_TRY(kl_sql__take_count(p, "retention_seconds", 0, INT32_MAX, &n));
+        n = (int64_t)KL_TOPIC_DEFAULTS.retention_seconds;
+        o->keeps_unacknowledged = kl_sql__take(p, "default");
+        if (!o->keeps_unacknowledged) {
+            KL_TRY(kl_sql__take_count(p, "retention_seconds", 0, INT32_MAX, &n));
+        }
         o->retention_seconds = (uint64_t)n;
         *specified |= KL_TOPIC_RETENTION_SECONDS;
     } else if (kl_slice_eq(name, KL_S("retention_bytes"))) {

@@ -123,11 +123,13 @@ static void put_source(struct kl__dump *d, const struct kl_topic *t, const struc
 static void add_topic_options(struct kl__dump *d, const struct kl_topic *t) {
     const struct kl_topic_options *o = &t->options;
     kl__dump_name(d, "ALTER TOPIC ", t->ns, t->name);
-    kl_buf_printf(d->text,
-        " SET (retention_seconds = %llu, retention_bytes = %llu, visibility_timeout_seconds = %u, "
-        "max_deliveries = %u, fair = %s",
-        (unsigned long long)o->retention_seconds, (unsigned long long)o->retention_bytes, o->visibility_seconds,
-        o->max_deliveries, o->fair ? "true" : "false");
+    if (o->keeps_unacknowledged) {
+        kl_buf_puts(d->text, " SET (retention_seconds = DEFAULT");
+    } else {
+        kl_buf_printf(d->text, " SET (retention_seconds = %llu", (unsigned long long)o->retention_seconds);
+    }
+    kl_buf_printf(d->text, ", retention_bytes = %llu, visibility_timeout_seconds = %u, max_deliveries = %u, fair = %s",
+        (unsigned long long)o->retention_bytes, o->visibility_seconds, o->max_deliveries, o->fair ? "true" : "false");
     if (kl_cat_topic_named(d->cat, o->dead_letter) != NULL) {
         kl_buf_printf(d->text, ", dead_letter = '%s'", o->dead_letter);
     }

@@ -185,6 +185,7 @@ export function Groups({
               },
               { title: 'Lag', number: true, show: ({ lag }) => count(Number(lag)) },
               { title: 'In flight', number: true, show: (part) => count(Number(part.in_flight)) },
+              { title: 'Lost', number: true, show: ({ lost }) => lost && count(Number(lost)) },
             ]}
           />
           <p class="quiet">

@@ -70,7 +70,13 @@ function optionsOf({ topic_id: id, ...now }: Topic, topics: readonly string[]): 
   return {
     title: 'Change options',
     fields: [
-      { name: 'days', label: 'Retention (days)', type: 'number', value: before.days, hint: '0 keeps messages forever' },
+      {
+        name: 'days',
+        label: 'Retention (days)',
+        type: 'number',
+        value: before.days,
+        hint: '0 keeps messages forever. A changed limit also deletes unacknowledged messages.',
+      },
       { name: 'size', label: 'Partition size limit (MiB)', type: 'number', value: before.size, hint: '0 for no limit' },
       { name: 'held', label: 'Visibility timeout (seconds)', type: 'number', value: before.held },
       { name: 'tries', label: 'Maximum deliveries', type: 'number', value: before.tries, hint: '0 for no limit' },
@@ -150,6 +156,8 @@ export function Sources({
           of={{
             Partitions: topic.partitions,
             Retention: topic.retention_seconds ? duration(Number(topic.retention_seconds) * 1000) : 'forever',
+            'Unacknowledged messages':
+              topic.keeps_unacknowledged || !topic.retention_seconds ? 'kept up to the size limit' : 'expire too',
             'Partition size': topic.retention_max_bytes
               ? `at most ${bytes(Number(topic.retention_max_bytes))}`
               : 'no limit',

@@ -16,6 +16,7 @@ export interface Topic {
   bytes: string;
   routes: Source[];
   retention_seconds: string | null;
+  keeps_unacknowledged: boolean;
   retention_max_bytes: string | null;
   visibility_timeout_seconds: number;
   max_deliveries: number | null;
@@ -46,6 +47,7 @@ export interface GroupPart {
   deliveries: number | null;
   /** The reason that a consumer gave when it rejected the oldest unacknowledged message. */
   reason: string | null;
+  lost: string | null;
   updated_at: Date;
 }
 
