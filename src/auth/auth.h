@@ -90,8 +90,7 @@ struct kl_session {
     /* the agent token, or NULL if the user calls directly; with an agent, the effective and the authenticated user both
      * have the role KL_ROLE_USER */
     const struct kl_agent *agent;
-    /* KL_CAUSE_MIGRATION if the statement writes for all users. Such rows do not count toward USER_WRITES, and
-     * their topic messages have this cause. */
+    /* the cause of the rows' topic messages; see kl_cause_is_for_all_users */
     enum kl_cause cause;
     struct kl_slice reason;         /* the caller's stated reason for writing, shown in system.changes; may be empty */
     struct kl_allowance *allowance; /* counts the rows that an agent's call writes; NULL if they are not counted */

@@ -473,9 +473,13 @@ enum kl_change_op { /* the numeric values are stored on disk, except KL_CHANGE_M
 /* Returns the operation's name, such as "insert". `op` must not be KL_CHANGE_MANY. */
 const char *kl_change_op_name(enum kl_change_op op);
 /* The reason for a row change. The values are stored on disk. No client's session can have KL_CAUSE_RESTORE. */
-enum kl_cause { KL_CAUSE_WRITE, KL_CAUSE_UNDO, KL_CAUSE_MIGRATION, KL_CAUSE_RESTORE, KL_CAUSES };
+enum kl_cause { KL_CAUSE_WRITE, KL_CAUSE_UNDO, KL_CAUSE_MIGRATION, KL_CAUSE_RESTORE, KL_CAUSE_ALL_USERS, KL_CAUSES };
 /* The causes that a topic's source omits by default. */
 #define KL_RARE_CAUSES (1u << KL_CAUSE_UNDO | 1u << KL_CAUSE_MIGRATION | 1u << KL_CAUSE_RESTORE)
+/* Returns true for the causes of a statement that writes for all users, whose rows do not count toward USER_WRITES. */
+static inline bool kl_cause_is_for_all_users(enum kl_cause cause) {
+    return cause == KL_CAUSE_ALL_USERS || cause == KL_CAUSE_MIGRATION;
+}
 const char *kl_cause_name(enum kl_cause cause); /* Returns the name of a cause, such as "undo". */
 struct kl_change {
     enum kl_change_op op;

@@ -4,9 +4,12 @@
  *   | varint retention bytes | varint visibility seconds | varint maximum deliveries | s dead-letter topic
  *   | varint number of sources | each source: varint table ID | u8 operation | u8 payload | s filter
  *   | u8 fair
- *   | optional: u8 keeps unacknowledged
+ *   | extension: u8 keeps unacknowledged | each source: u8 omits all_users
  *
- * The upper four bits of the payload byte are the causes that the source omits. */
+ * The upper four bits of the payload byte are the first four causes that the source omits.
+ *
+ * The extension requires format 28, and is written only if it is needed. Without it, a source omits the cause all_users
+ * if it omits migration. */
 #include "catalog/internal.h"
 #include <stdlib.h>
 
@@ -20,7 +23,7 @@ const char *kl_change_op_name(enum kl_change_op op) {
 }
 
 const char *kl_cause_name(enum kl_cause cause) {
-    static const char *const names[KL_CAUSES] = {"write", "undo", "migration", "restore"};
+    static const char *const names[KL_CAUSES] = {"write", "undo", "migration", "restore", "all_users"};
     KL_ASSERT(cause < KL_CAUSES);
     return names[cause];
 }
@@ -42,6 +45,16 @@ void kl_topic_unref(struct kl_topic *t) {
 
 /* ---- encoding and decoding ---- */
 
+static bool omits(const struct kl_topic_source *s, enum kl_cause cause) { return s->omitted_causes >> cause & 1; }
+
+static bool needs_extension(const struct kl_topic *t) {
+    bool is_needed = t->options.keeps_unacknowledged;
+    for (size_t i = 0; i < t->n_sources; i++) {
+        is_needed |= omits(&t->sources[i], KL_CAUSE_ALL_USERS) != omits(&t->sources[i], KL_CAUSE_MIGRATION);
+    }
+    return is_needed;
+}
+
 void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
     const struct kl_topic_options *o = &t->options;
     kl_buf_u8(out, FORMAT);
@@ -60,12 +73,17 @@ void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
         const struct kl_topic_source *s = &t->sources[i];
         kl_buf_varint(out, s->table_id);
         kl_buf_u8(out, (uint8_t)s->op);
-        kl_buf_u8(out, (uint8_t)(s->payload | s->omitted_causes << CAUSES_SHIFT));
+        kl_buf_u8(out, (uint8_t)(s->payload | (s->omitted_causes & 0xf) << CAUSES_SHIFT));
         kl_buf_lstr(out, kl_slice_str(s->filter));
     }
     kl_buf_u8(out, o->fair);
-    if (o->keeps_unacknowledged) {
-        kl_buf_u8(out, o->keeps_unacknowledged);
+    if (!needs_extension(t)) {
+        return;
+    }
+
+    kl_buf_u8(out, o->keeps_unacknowledged);
+    for (size_t i = 0; i < t->n_sources; i++) {
+        kl_buf_u8(out, omits(&t->sources[i], KL_CAUSE_ALL_USERS));
     }
 }
 
@@ -80,12 +98,13 @@ static const char *read_text(struct kl_reader *r, struct kl_arena *arena) {
     return copy;
 }
 
-/* Decodes the topic's sources, that is, the table changes that it publishes. Sets r->failed if they are invalid. */
-static void read_sources(struct kl_reader *r, struct kl_topic *t) {
+/* Decodes the topic's sources, that is, the table changes that it publishes. Returns t->sources. Sets
+ * r->failed if they are invalid. */
+static struct kl_topic_source *read_sources(struct kl_reader *r, struct kl_topic *t) {
     size_t n = kl_read_varint(r);
     if (r->failed || n > KL_TOPIC_SOURCES_MAX) {
         r->failed = true;
-        return;
+        return NULL;
     }
     struct kl_topic_source *sources = KL_ARENA_ARRAY(&t->arena, struct kl_topic_source, n + 1);
     for (size_t i = 0; i < n && !r->failed; i++) {
@@ -100,6 +119,17 @@ static void read_sources(struct kl_reader *r, struct kl_topic *t) {
     }
     t->sources = sources;
     t->n_sources = n;
+    return sources;
+}
+
+/* Decodes the extension, or applies its defaults if the record ends here. */
+static void read_extension(struct kl_reader *r, struct kl_topic *t, struct kl_topic_source *sources) {
+    bool exists = r->ptr < r->end;
+    t->options.keeps_unacknowledged = exists && kl_read_u8(r) != 0;
+    for (size_t i = 0; i < t->n_sources && !r->failed; i++) {
+        bool is_omitted = exists ? kl_read_u8(r) != 0 : omits(&sources[i], KL_CAUSE_MIGRATION);
+        sources[i].omitted_causes |= (unsigned)is_omitted << KL_CAUSE_ALL_USERS;
+    }
 }
 
 enum kl_rc kl_catalog__topic_decode(uint32_t id, struct kl_slice rec, struct kl_topic **ret, struct kl_err *err) {
@@ -121,9 +151,9 @@ enum kl_rc kl_catalog__topic_decode(uint32_t id, struct kl_slice rec, struct kl_
     o->visibility_seconds = (uint32_t)kl_read_varint(&r);
     o->max_deliveries = (uint32_t)kl_read_varint(&r);
     o->dead_letter = read_text(&r, &t->arena);
-    read_sources(&r, t);
+    struct kl_topic_source *sources = read_sources(&r, t);
     o->fair = kl_read_u8(&r) != 0;
-    o->keeps_unacknowledged = r.ptr < r.end && kl_read_u8(&r) != 0;
+    read_extension(&r, t, sources);
     if (r.failed || r.ptr != r.end || format != FORMAT || !t->ns || !t->name || o->partitions == 0 ||
         o->partitions > KL_TOPIC_PARTITIONS_MAX) {
         kl_topic_unref(t);

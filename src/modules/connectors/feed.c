@@ -695,8 +695,8 @@ static bool may_omit_updates(const struct kl_topic *topic, uint32_t table_id) {
     for (size_t i = 0; i < topic->n_sources; i++) {
         const struct kl_topic_source *source = &topic->sources[i];
         if (source->table_id == table_id && source->op == KL_CHANGE_UPDATE) {
-            /* These causes are omitted by default, and are too rare to justify one key for every such table. */
-            return source->filter != NULL || (source->omitted_causes & ~KL_RARE_CAUSES) != 0;
+            /* The other causes are too rare to justify one key for every such table. */
+            return source->filter != NULL || (source->omitted_causes & 1u << KL_CAUSE_WRITE) != 0;
         }
         n_others += source->table_id == table_id;
     }

@@ -211,10 +211,15 @@ static enum kl_rc take_causes(struct kl_parser *p, unsigned *ret_omitted) {
         }
         if (cause == KL_CAUSES) {
             return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-                "a cause must be write, undo, migration or restore, not \"%.*s\"", KL_FMT(kl_utf8_cut(name, 40)));
+                "a cause must be write, all_users, undo, migration or restore, not \"%.*s\"",
+                KL_FMT(kl_utf8_cut(name, 40)));
         }
         *ret_omitted &= ~(1u << cause);
     } while (list.ptr != NULL);
+
+    if (!(*ret_omitted & 1u << KL_CAUSE_MIGRATION)) { /* a migration is a special case of a write for all users */
+        *ret_omitted &= ~(1u << KL_CAUSE_ALL_USERS);
+    }
     return KL_OK;
 }
 

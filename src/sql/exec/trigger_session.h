@@ -9,7 +9,7 @@
  * output. */
 static inline const struct kl_session *kl_trigger_session(
     const struct kl_session *s, const struct kl_table *t, struct kl_session *buffer) {
-    if (s == NULL || s->cause != KL_CAUSE_MIGRATION || !kl_table_has_owners(t)) {
+    if (s == NULL || !kl_cause_is_for_all_users(s->cause) || !kl_table_has_owners(t)) {
         return s;
     }
     *buffer = *s;

@@ -115,7 +115,8 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
 
 /* Returns true if the rows that the session inserts or updates in t count toward USER_WRITES. */
 static bool counts_writes(const struct kl_session *s, const struct kl_table *t) {
-    return kl_session_obeys_quotas(s) && kl_quotas_limit_writes(&t->options.quotas) && s->cause != KL_CAUSE_MIGRATION;
+    return kl_session_obeys_quotas(s) && kl_quotas_limit_writes(&t->options.quotas) &&
+           !kl_cause_is_for_all_users(s->cause);
 }
 
 enum kl_rc kl__quota_check_insert(

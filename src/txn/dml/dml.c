@@ -39,7 +39,7 @@ static enum kl_rc count_bytes(struct kl__dml *d, size_t bytes) {
 static enum kl_rc count_quota(struct kl__dml *d, const struct kl_change *c) {
     const struct kl_session *session = d->cmd->ctx->session;
     const struct kl_bound *b = d->cmd->bound;
-    if (session->cause == KL_CAUSE_MIGRATION && session->role == KL_ROLE_USER && b->plan->kind == KL_PLAN_INSERT &&
+    if (kl_cause_is_for_all_users(session->cause) && session->role == KL_ROLE_USER && b->plan->kind == KL_PLAN_INSERT &&
         kl_insert_owners(b->plan)->rows != NULL) {
         struct kl_session ordinary = *session;
         ordinary.cause = KL_CAUSE_WRITE;
