@@ -853,6 +853,15 @@ struct kl_topic_options {
 #define KL_TOPIC_PARTITIONS_MAX 1024
 #define KL_TOPIC_SOURCES_MAX 64
 #define KL_TOPIC_VISIBILITY_MAX 86400
+/* The accounts that may read a message, from the widest to the narrowest. The values are stored on disk. */
+enum kl_audience { KL_AUDIENCE_ALL, KL_AUDIENCE_UNBOUND, KL_AUDIENCE_ADMINS };
+/* The restrictions that remain from a topic's removed sources and dead-letter links (topic_audience.h). */
+struct kl_topic_legacy {
+    enum kl_audience rows;    /* applies to the rows of tables that no longer exist */
+    enum kl_audience keys;    /* applies to the messages with the payload 'key' that were written until keys_us */
+    enum kl_audience letters; /* applies to dead letters */
+    int64_t keys_us;
+};
 struct kl_topic {
     _Atomic uint32_t refs;
     uint32_t id; /* allocated from the same counter as table IDs */
@@ -861,6 +870,7 @@ struct kl_topic {
     struct kl_topic_options options;
     const struct kl_topic_source *sources;
     size_t n_sources;
+    struct kl_topic_legacy legacy;
     int64_t created_us, updated_us;
     struct kl_arena arena; /* owns all memory that the fields above point to */
 };

@@ -7,6 +7,7 @@
 #include "catalog/domain.h"
 #include "catalog/index.h"
 #include "catalog/internal.h"
+#include "catalog/topic_audience.h"
 #include <stdlib.h>
 
 /* ---- namespaces ---- */
@@ -112,6 +113,7 @@ enum kl_rc kl_catalog__drop_table(struct kl_catalog *c, struct kl_table *t, stru
     kl_catalog__key_table(&key, t->id);
     kl_batch_del(c->batch, KL_CF_META, kl_catalog__key_view(&key));
     kl_table_ref(t);
+    kl_catalog__retire_sources(c, t);
     kl_catalog__cat_del_table(kl_catalog__draft(c), t);
     enum kl_rc rc = kl_catalog__relink(c, t, err);
     kl_table_unref(t);
@@ -120,6 +122,7 @@ enum kl_rc kl_catalog__drop_table(struct kl_catalog *c, struct kl_table *t, stru
 
 void kl_cat_drop_topic(struct kl_catalog *c, struct kl_topic *t) {
     struct kl_catalog__key key;
+    kl_catalog__retire_dead_letter(c, t);
     kl_catalog__key_topic(&key, t->id);
     kl_batch_del(c->batch, KL_CF_META, kl_catalog__key_view(&key));
     kl_catalog__cat_del_topic(kl_catalog__draft(c), t);

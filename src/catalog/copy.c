@@ -183,8 +183,12 @@ static const struct kl_table *find_qualified(const struct kl_cat *cat, struct kl
 static enum kl_rc restore_topic(struct kl_catalog *c, struct kl_topic *t, struct kl_reader *names, struct kl_err *err) {
     struct kl_slice ns = kl_slice_str(t->ns), name = kl_slice_str(t->name);
     struct kl_topic_source sources[KL_TOPIC_SOURCES_MAX];
-    struct kl_topic spec = {
-        .ns = t->ns, .name = t->name, .options = t->options, .created_us = t->created_us, .updated_us = t->updated_us};
+    struct kl_topic spec = {.ns = t->ns,
+        .name = t->name,
+        .options = t->options,
+        .legacy = t->legacy,
+        .created_us = t->created_us,
+        .updated_us = t->updated_us};
     KL_TRY(kl_name_check("topic", name, err));
     KL_TRY(kl_catalog__check_namespace(c, ns, name, err));
     if (kl_cat_topic(kl_catalog__base(c), ns, name) != NULL) {

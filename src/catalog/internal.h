@@ -319,6 +319,8 @@ void kl_catalog__add_local_storage(struct kl_cat *cat, int64_t created_us);
 /* ---- records/topic.c ---- */
 /* Adds the topic to the batch and the unpublished snapshot, replacing any earlier definition. */
 enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err);
+/* Returns a shallow copy of the stored fields. Assigning the struct would race with other threads on `refs`. */
+struct kl_topic kl_catalog__topic_definition(const struct kl_topic *t);
 /* Appends a topic's record. */
 void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t);
 /* Decodes a topic's record, or returns KL_E_CORRUPT. The caller owns the only reference to *ret. */

@@ -3,6 +3,7 @@
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
+#include "catalog/topic_audience.h"
 
 #define FILTER_MAX (16u << 10) /* maximum size of the SQL condition that selects a table's rows for a topic, in bytes */
 #define TOPICS_MAX 10000
@@ -122,14 +123,14 @@ enum kl_rc kl_cat_create_topic(struct kl_catalog *c, struct kl_slice ns, struct 
     return rc;
 }
 
-/* Returns a shallow copy of the stored fields. Assigning the struct would race with other threads on `refs`. */
-static struct kl_topic copy_definition(const struct kl_topic *t) {
+struct kl_topic kl_catalog__topic_definition(const struct kl_topic *t) {
     return (struct kl_topic){.id = t->id,
         .ns = t->ns,
         .name = t->name,
         .options = t->options,
         .sources = t->sources,
         .n_sources = t->n_sources,
+        .legacy = t->legacy,
         .created_us = t->created_us,
         .updated_us = t->updated_us};
 }
@@ -137,7 +138,10 @@ static struct kl_topic copy_definition(const struct kl_topic *t) {
 enum kl_rc kl_cat_set_topic(struct kl_catalog *c, struct kl_topic *t, const struct kl_topic_options *options,
     int64_t now_us, struct kl_err *err) {
     KL_TRY(check_options(c, kl_slice_str(t->ns), kl_slice_str(t->name), options, err));
-    struct kl_topic spec = copy_definition(t);
+    if (!kl_slice_eq(kl_slice_str(t->options.dead_letter), kl_slice_str(options->dead_letter))) {
+        kl_catalog__retire_dead_letter(c, t);
+    }
+    struct kl_topic spec = kl_catalog__topic_definition(t);
     spec.options = *options;
     spec.updated_us = now_us;
     return kl_catalog__store_topic(c, &spec, err);
@@ -145,7 +149,7 @@ enum kl_rc kl_cat_set_topic(struct kl_catalog *c, struct kl_topic *t, const stru
 
 static enum kl_rc set_sources(struct kl_catalog *c, struct kl_topic *t, const struct kl_topic_source *sources, size_t n,
     int64_t now_us, struct kl_err *err) {
-    struct kl_topic spec = copy_definition(t);
+    struct kl_topic spec = kl_catalog__topic_definition(t);
     spec.sources = sources;
     spec.n_sources = n;
     spec.updated_us = now_us;
@@ -198,16 +202,19 @@ enum kl_rc kl_cat_move_sources(struct kl_catalog *c, uint32_t from, uint32_t to,
 enum kl_rc kl_cat_drop_source(struct kl_catalog *c, struct kl_topic *t, uint32_t table_id, enum kl_change_op op,
     int64_t now_us, struct kl_err *err) {
     struct kl_topic_source sources[KL_TOPIC_SOURCES_MAX];
+    struct kl_topic spec = kl_catalog__topic_definition(t);
     size_t n = 0;
     for (size_t i = 0; i < t->n_sources; i++) {
         const struct kl_topic_source *s = &t->sources[i];
         if (s->table_id != table_id || s->op != op) {
             sources[n++] = *s;
+        } else {
+            kl_catalog__add_legacy(&spec.legacy, s, kl_cat_table_by_id(kl_catalog__base(c), table_id));
         }
     }
     if (n == t->n_sources) {
         return kl_fail(
             err, KL_E_NOT_FOUND, "topic \"%.*s\" has no source for this table and operation", KL_FMT(t->qualified));
     }
-    return set_sources(c, t, sources, n, now_us, err);
+    return set_sources(c, &spec, sources, n, now_us, err);
 }

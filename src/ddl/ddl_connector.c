@@ -1,6 +1,7 @@
 /* A statement validates its options in the query pool, where it may block. The metadata writer then commits the record,
  * the consumer group and any new topic together. */
 #include "ddl/ddl_connector.h"
+#include "catalog/topic_audience.h"
 #include "modules/topics/connector_groups.h"
 #include "sql/plan/connector.h"
 #include "storage/writer/replicate.h"
@@ -237,6 +238,14 @@ static enum kl_rc define_connector(
 /* ---- ALTER ---- */
 
 /* Stores the new state or options. Each change restarts the connector, so RESUME also retries delayed messages. */
+/* Records the audience of a connector's dead letters in their topic, before the link between them ends. */
+static void retire_dead_letter(struct kl_catalog *catalog, const struct kl_connector *c) {
+    const struct kl_cat *cat = kl__writer_current()->cat;
+    enum kl_audience audience = KL_MAX(kl_cat_topic_audience(cat, kl_cat_topic_named(cat, c->topic)),
+        kl_table_audience(kl_connector_target_table(c, cat)));
+    kl_cat_restrict_dead_letters(catalog, kl_connector_dead_letter(c, cat), audience);
+}
+
 static enum kl_rc alter_connector(struct kl__ddl *d, struct kl_err *err) {
     static const char *const outcomes[] = {[KL_ALTER_CONNECTOR_SET] = "altered",
         [KL_ALTER_CONNECTOR_PAUSE] = "paused",
@@ -257,6 +266,10 @@ static enum kl_rc alter_connector(struct kl__ddl *d, struct kl_err *err) {
             return kl_fail(err, KL_E_CONFLICT, "connector \"%s\" was changed concurrently", c.name);
         }
         change->connector.position = c.position; /* it may have advanced while the options were validated */
+        const struct kl_cat *cat = kl_catalog_draft(d->catalog);
+        if (kl_connector_dead_letter(&c, cat) != kl_connector_dead_letter(&change->connector, cat)) {
+            retire_dead_letter(d->catalog, &c);
+        }
         c = change->connector;
         KL_TRY(check_dead_letter(d, &c, err));
     } else if (plan->connector->action == KL_ALTER_CONNECTOR_PAUSE) {
@@ -278,6 +291,7 @@ static enum kl_rc alter_connector(struct kl__ddl *d, struct kl_err *err) {
 /* Deletes a connector's records, and its group if its topic remains. */
 static enum kl_rc delete_connector(
     struct kl_catalog *catalog, struct kl_batch *batch, const struct kl_connector *c, struct kl_err *err) {
+    retire_dead_letter(catalog, c);
     struct kl_topic *topic = kl_cat_topic_by_id(kl_catalog_draft(catalog), c->topic_id);
     kl_connector_delete(batch, c);
     return topic != NULL ? change_group(c, topic, FORGET, err) : KL_OK;

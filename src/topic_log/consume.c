@@ -92,6 +92,7 @@ static enum kl_rc decode_message(struct reader *r, struct kl_slice record, struc
     }
     if (kl_topic__schema_of(&head, rest, &id, &version)) {
         KL_TRY(find_schema(r, (struct kl_topic__schema_id){m->partition, id, version}, err));
+        m->table = r->table;
     }
     kl_arena_reset(&r->arena);
     kl_buf_clear(&r->text);

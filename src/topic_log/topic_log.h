@@ -175,12 +175,13 @@ struct kl_message {
     uint32_t partition, deliveries;
     uint64_t offset;
     int64_t timestamp_ms;
-    const char *op;          /* "insert", "update", "delete" or "publish" */
-    struct kl_slice user;    /* user who owns the row; empty if none */
-    struct kl_slice actor;   /* account that wrote the row on behalf of a user; ptr is NULL if none */
-    struct kl_slice cause;   /* see kl_cause_name; ptr is NULL if the message does not record a cause */
-    struct kl_slice key;     /* ptr is NULL if the message has no key */
-    struct kl_slice payload; /* the row as JSON, or the published value */
+    const char *op;               /* "insert", "update", "delete" or "publish" */
+    const struct kl_table *table; /* the row's table as it was then, or NULL; not sent between nodes */
+    struct kl_slice user;         /* user who owns the row; empty if none */
+    struct kl_slice actor;        /* account that wrote the row on behalf of a user; ptr is NULL if none */
+    struct kl_slice cause;        /* see kl_cause_name; ptr is NULL if the message does not record a cause */
+    struct kl_slice key;          /* ptr is NULL if the message has no key */
+    struct kl_slice payload;      /* the row as JSON, or the published value */
     struct kl_slice types; /* JSON object with the types of columns that JSON cannot represent natively; may be empty */
     /* The message must be acknowledged instead of delivered. Either it was delivered max_deliveries times and goes to
      * the dead-letter topic, or it has no payload because its user was erased. */

@@ -5,12 +5,14 @@
  *   | varint number of sources | each source: varint table ID | u8 operation | u8 payload | s filter
  *   | u8 fair
  *   | extension: u8 keeps unacknowledged | each source: u8 omits all_users
+ *     | the legacy audiences: u8 rows | u8 keys | u8 dead letters | i64 time of the keys
  *
  * The upper four bits of the payload byte are the first four causes that the source omits.
  *
  * The extension requires format 28, and is written only if it is needed. Without it, a source omits the cause all_users
  * if it omits migration. */
 #include "catalog/internal.h"
+#include "catalog/topic_audience.h"
 #include <stdlib.h>
 
 #define FORMAT 1
@@ -48,7 +50,7 @@ void kl_topic_unref(struct kl_topic *t) {
 static bool omits(const struct kl_topic_source *s, enum kl_cause cause) { return s->omitted_causes >> cause & 1; }
 
 static bool needs_extension(const struct kl_topic *t) {
-    bool is_needed = t->options.keeps_unacknowledged;
+    bool is_needed = t->options.keeps_unacknowledged || kl_topic_legacy_audience(t) != KL_AUDIENCE_ALL;
     for (size_t i = 0; i < t->n_sources; i++) {
         is_needed |= omits(&t->sources[i], KL_CAUSE_ALL_USERS) != omits(&t->sources[i], KL_CAUSE_MIGRATION);
     }
@@ -85,6 +87,10 @@ void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
     for (size_t i = 0; i < t->n_sources; i++) {
         kl_buf_u8(out, omits(&t->sources[i], KL_CAUSE_ALL_USERS));
     }
+    kl_buf_u8(out, (uint8_t)t->legacy.rows);
+    kl_buf_u8(out, (uint8_t)t->legacy.keys);
+    kl_buf_u8(out, (uint8_t)t->legacy.letters);
+    kl_buf_le64(out, (uint64_t)t->legacy.keys_us);
 }
 
 /* Reads a string into the arena. Returns NULL if the string is empty. Sets r->failed on error. */
@@ -129,6 +135,13 @@ static void read_extension(struct kl_reader *r, struct kl_topic *t, struct kl_to
     for (size_t i = 0; i < t->n_sources && !r->failed; i++) {
         bool is_omitted = exists ? kl_read_u8(r) != 0 : omits(&sources[i], KL_CAUSE_MIGRATION);
         sources[i].omitted_causes |= (unsigned)is_omitted << KL_CAUSE_ALL_USERS;
+    }
+    if (exists) {
+        t->legacy.rows = kl_read_u8(r);
+        t->legacy.keys = kl_read_u8(r);
+        t->legacy.letters = kl_read_u8(r);
+        t->legacy.keys_us = (int64_t)kl_read_le64(r);
+        r->failed |= kl_topic_legacy_audience(t) > KL_AUDIENCE_ADMINS;
     }
 }
 

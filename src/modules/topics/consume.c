@@ -1,6 +1,6 @@
 /* Consuming, acknowledging and publishing messages. See topics.h. */
 #include "auth/agent.h"
-#include "auth/privilege.h"
+#include "modules/topics/audience.h"
 #include "modules/topics/connectors.h"
 #include "modules/topics/route.h"
 #include "storage/writer/cursors.h"
@@ -194,7 +194,7 @@ struct follow_up {
     struct kl_arena texts;
     /* State of the current request. */
     const struct kl_consume *consume;
-    struct kl_slice acts_for;
+    struct kl__audience audience;
     struct kl_topic *dead_letter; /* holds a reference; NULL if there is no dead-letter topic */
     kl_visit_message *visit;
     void *ctx;
@@ -255,11 +255,12 @@ static void persist_deliveries(struct follow_up *f, const struct kl_message *m) 
     }
 }
 
-/* Passes a message to the consumer, unless it has reached max_deliveries or belongs to a user that the consumer does
- * not act for. Those messages are acknowledged instead, and exhausted ones are also sent to the dead-letter topic. */
+/* Passes a message to the consumer, unless it has reached max_deliveries or is hidden from the consumer.
+ * Those messages are acknowledged instead, and exhausted ones are also sent to the dead-letter topic. */
 static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
     struct follow_up *f = ctx;
-    bool hidden = m->user.len > 0 && !kl_acts_for_user(f->acts_for, m->user);
+    bool hidden;
+    KL_TRY(kl__audience_check(&f->audience, m, &hidden, err));
     if (!m->exhausted && !hidden) {
         f->shown++;
         persist_deliveries(f, m);
@@ -324,123 +325,12 @@ static enum kl_rc take_batch(struct follow_up *f, struct kl_consume *c, bool *re
     return KL_OK;
 }
 
-/* Returns true if `from` is `to`, or if its chain of dead-letter topics leads to `to`. */
-static bool leads_to(const struct kl_cat *cat, const struct kl_topic *from, const struct kl_topic *to) {
-    for (size_t steps = 0; from != NULL && from->id != to->id && steps < kl_cat_n_topics(cat); steps++) {
-        from = kl_cat_topic_named(cat, from->options.dead_letter);
-    }
-    return from != NULL && from->id == to->id;
-}
-
-static bool is_restricted(const struct kl_session *consumer, const struct kl_cat *cat, const struct kl_table *t) {
-    return kl_auth_role_for_table(consumer, t) != consumer->role ||
-           (kl_table_is_shared(t) && !kl_auth_has_select(consumer, cat, t));
-}
-
-/* Returns a table whose policies apply to the consumer and whose rows the topic receives, directly or as dead letters
- * of other topics. Returns NULL if there is none. */
-static const struct kl_table *find_policy_source(
-    const struct kl_cat *cat, const struct kl_topic *topic, const struct kl_session *consumer) {
-    size_t n = kl_cat_n_topics(cat);
-    for (size_t i = 0; i < n; i++) {
-        const struct kl_topic *from = kl_cat_topic_at(cat, i);
-        if (!leads_to(cat, from, topic)) {
-            continue;
-        }
-        for (size_t k = 0; k < from->n_sources; k++) {
-            const struct kl_table *t = kl_cat_table_by_id(cat, from->sources[k].table_id);
-            if (t != NULL && is_restricted(consumer, cat, t)) {
-                return t;
-            }
-        }
-    }
-    return NULL;
-}
-
-/* The topics whose messages can reach a consumer as dead letters of connectors, starting with the consumer's topic. */
-struct upstream {
-    const struct kl_cat *cat;
-    const struct kl_topic **topics;
-    size_t n, cap, current;
-    const struct kl_session *consumer;
-    const struct kl_table *found; /* a table whose policies apply to the consumer, or NULL */
-};
-
-/* Adds the connector's source, or checks its target table, if its dead letters reach the current topic. */
-static enum kl_rc add_upstream(void *ctx, const struct kl_connector *c, struct kl_err *err) {
-    struct upstream *u = ctx;
-    if (!leads_to(u->cat, kl_connector_dead_letter(c, u->cat), u->topics[u->current])) {
-        return KL_OK;
-    }
-    const struct kl_table *target = kl_connector_target_table(c, u->cat);
-    if (target != NULL && kl_auth_role_for_table(u->consumer, target) != u->consumer->role) {
-        u->found = target;
-    }
-    const struct kl_topic *from = kl_cat_topic_named(u->cat, c->topic);
-    bool is_new = from != NULL;
-    for (size_t i = 0; is_new && i < u->n; i++) {
-        is_new = u->topics[i]->id != from->id;
-    }
-    if (is_new) {
-        KL_GROW(u->topics, u->cap, u->n + 1);
-        u->topics[u->n++] = from;
-    }
-    return KL_OK;
-}
-
-/* Sets *ret like find_policy_source, but also follows the dead letters of connectors. */
-static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct kl_cat *cat,
-    const struct kl_topic *topic, const struct kl_session *consumer, const struct kl_table **ret, struct kl_err *err) {
-    bool has_policies = false;
-    *ret = NULL;
-    for (size_t i = 0; !has_policies && i < kl_cat_n_tables(cat); i++) {
-        has_policies = is_restricted(consumer, cat, kl_cat_table_at(cat, i));
-    }
-    if (!has_policies) {
-        return KL_OK;
-    }
-
-    struct upstream u = {.cat = cat, .topics = kl_xmalloc(sizeof(*u.topics)), .n = 1, .cap = 1, .consumer = consumer};
-    enum kl_rc rc = KL_OK;
-    u.topics[0] = topic;
-    for (; rc == KL_OK && u.found == NULL && u.current < u.n; u.current++) {
-        u.found = find_policy_source(cat, u.topics[u.current], consumer);
-        rc = kl_connectors_each(e->options.store, NULL, add_upstream, &u, err);
-    }
-    *ret = u.found;
-    free(u.topics);
-    return rc;
-}
-
-enum kl_rc kl__topic_check_sources(
-    struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err) {
-    if (kl_role_is_admin(by.role)) {
-        return KL_OK;
-    }
-    const struct kl_session consumer = {.role = KL_ROLE_SERVICE,
-        .acts_for_all = kl_user_acts_for_all(&(struct kl_user){.role = by.role, .acts_for = by.acts_for})};
-    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
-    const struct kl_table *t;
-    enum kl_rc rc = find_upstream_policy_source(e, cat, topic, &consumer, &t, err);
-    if (t != NULL && kl_auth_role_for_table(&consumer, t) == consumer.role) {
-        rc = kl_auth_need_select(&consumer, cat, t, err);
-    } else if (t != NULL) {
-        rc = kl_fail(err, KL_E_PERMISSION_DENIED,
-            "permission denied for topic %s: it receives rows of %s, which has policies that apply to this account",
-            topic->qualified.ptr, t->qualified.ptr);
-        kl_err_hint(err, "Subscribe to the table, or consume as %s.",
-            t->options.force_row_security ? "a dba" : "a service account without FOR");
-    }
-    kl_cat_release(cat);
-    return rc;
-}
-
 enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__consumer by, kl_visit_message *visit,
     void *ctx, struct kl_err *err) {
     KL_TRY(kl__topic_check_sources(e, c->topic, by, err));
     struct follow_up f = {.engine = e,
         .consume = c,
-        .acts_for = by.acts_for,
+        .audience = {.engine = e, .topic = c->topic, .by = by},
         .visit = visit,
         .ctx = ctx,
         .dead_letter = find_dead_letter(e, c->topic)};
@@ -453,6 +343,7 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__con
     }
     c->count = f.shown;
     kl_arena_deinit(&f.texts);
+    kl__audience_deinit(&f.audience);
     kl_topic_unref(f.dead_letter);
     free(f.ops);
     return rc;

@@ -1,5 +1,6 @@
 /* Distributes consumer requests over the Raft groups; see route.h. */
 #include "modules/state.h"
+#include "modules/topics/audience.h"
 #include "modules/topics/message_codec.h"
 #include "modules/topics/route_call.h"
 #include "storage/rpc/group_requests.h"

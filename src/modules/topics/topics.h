@@ -47,9 +47,6 @@ struct kl__consumer {
     /* Pattern that matches the users on whose behalf the account acts; messages of other users are skipped. */
     struct kl_slice acts_for;
 };
-/* Rejects a consumer to whom the policies of a source table apply, because messages are not filtered by policies. */
-enum kl_rc kl__topic_check_sources(
-    struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err);
 /* Delivers messages like kl_topic_take, and commits the resulting state: the position of a new group, and messages for
  * the dead-letter topic. Blocks, so call it in the query pool. */
 enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__consumer by, kl_visit_message *visit,

@@ -1,0 +1,27 @@
+/* Decides which accounts may receive a topic's messages, which no policy filters. The current sources of a topic admit
+ * or reject a consumer as a whole. Messages from removed sources are checked one by one. Runs in the query pool. */
+#ifndef KL_MODULES_TOPICS_AUDIENCE_H
+#define KL_MODULES_TOPICS_AUDIENCE_H
+
+#include "modules/topics/topics.h"
+
+/* Rejects a consumer to whom the policies of a source table apply. */
+enum kl_rc kl__topic_check_sources(
+    struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err);
+
+/* The state of the checks of one request. The caller sets the first three fields, and zeroes the others. */
+struct kl__audience {
+    struct kl_engine *engine;
+    const struct kl_topic *topic;
+    struct kl__consumer by;
+    struct kl_cat *cat; /* acquired on first use */
+    bool knows_letters;
+    enum kl_audience letters;
+};
+/* Sets *ret_hidden if a bound account skips the message, or returns KL_E_PERMISSION_DENIED if the consumer may neither
+ * receive nor skip it. Call kl__topic_check_sources first. */
+enum kl_rc kl__audience_check(struct kl__audience *a, const struct kl_message *m, bool *ret_hidden, struct kl_err *err);
+/* Releases the catalog. */
+void kl__audience_deinit(struct kl__audience *a);
+
+#endif
