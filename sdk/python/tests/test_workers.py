@@ -44,7 +44,7 @@ async def test_keys_stay_in_order_through_retries(db: AsyncKalam, topic: str) ->
         await db.publish(topic, n, key=str(n % 3))
     done: list[int] = []
 
-    @db.worker(topic, group="g", model=int, start="earliest", concurrency=20)
+    @db.worker(topic, group="g", model=int, concurrency=20)
     async def handle(job: AsyncJob[int]) -> None:
         if job.row == 0 and job.attempt == 1:
             await eventually(lambda: len(done) == 20)

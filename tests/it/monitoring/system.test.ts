@@ -48,13 +48,13 @@ const expected: Record<string, string> = {
   'system.topics':
     'topic_id* T!, name T!, alias T, partitions I!, retention_seconds B, retention_max_bytes B, routes J!, ' +
     'created_at TS!, updated_at TS!, visibility_timeout_seconds I!, max_deliveries I, dead_letter T, messages B!, ' +
-    'bytes B!, sources T, groups I!, lag B!, fair Bo!',
+    'bytes B!, sources T, groups I!, lag B!, fair Bo!, keeps_unacknowledged Bo!',
   'system.sequences': 'namespace_id* T!, sequence_name* T!, per_user Bo!, options T!, owner_table T, owner_column T',
   'system.topic_offsets': 'topic_id* T!, group_id* T!, partition_id* I!, last_acked_offset B!, updated_at TS!',
   'system.topic_groups':
     'topic_id* T!, group_id* T!, partition_id* I!, lag B!, in_flight B!, consumers I!, ' +
     'oldest_unacknowledged_at TS, next_offset B!, updated_at TS!, ' +
-    'oldest_unacknowledged_offset B, deliveries I, reason T',
+    'oldest_unacknowledged_offset B, deliveries I, reason T, lost B',
   'system.topic_partitions':
     'topic_id* T!, partition_id* I!, first_offset B!, next_offset B!, messages B!, ' + 'bytes B!, last_at TS',
   'system.live':

@@ -150,7 +150,8 @@ test('triggers, indexes, history, topics and live queries see the writes, but US
     CREATE POLICY frozen ON ${t} AS RESTRICTIVE FOR UPDATE USING (FALSE);
     ALTER TABLE ${t} SET (USER_WRITES = '1 per day');
     CREATE TOPIC app.fills; ALTER TOPIC app.fills ADD SOURCE ${t} ON UPDATE WITH (causes = 'migration');
-    CREATE TOPIC app.edits; ALTER TOPIC app.edits ADD SOURCE ${t} ON UPDATE`);
+    CREATE TOPIC app.edits; ALTER TOPIC app.edits ADD SOURCE ${t} ON UPDATE WITH (causes = 'write');
+    CREATE TOPIC app.plain; ALTER TOPIC app.plain ADD SOURCE ${t} ON UPDATE`);
   const socket = await Socket.open(ann);
   socket.subscribe('s', `SELECT * FROM ${t}`);
   await socket.take(1, 's');
@@ -164,6 +165,10 @@ test('triggers, indexes, history, topics and live queries see the writes, but US
   assert.equal(await ann.value(`SELECT body FROM ${t} WHERE id = 1 AS OF '${earlier}'`), 'ann.1');
   assert.equal((await root.rows('CONSUME FROM app.fills FROM EARLIEST')).length, 8);
   assert.equal((await root.rows('CONSUME FROM app.edits FROM EARLIEST')).length, 0);
+  assert.deepEqual(
+    (await root.objects('CONSUME FROM app.plain FROM EARLIEST')).map((m) => m.cause),
+    Array(8).fill('all_users'),
+  );
   await eventually(async () =>
     assert.equal(await root.value("SELECT count(*) FROM system.audit_log WHERE details LIKE '%audited%'"), '1'),
   );

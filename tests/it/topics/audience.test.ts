@@ -1,0 +1,65 @@
+// Tests that DDL does not reveal the retained messages of a topic to more accounts.
+import assert from 'node:assert/strict';
+import { after, before } from 'node:test';
+import type { Client } from '../lib/http.js';
+import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
+
+let server: Server;
+let root: Client, free: Client, acme: Client;
+before(async () => {
+  server = await Server.start({});
+  root = server.root();
+  free = await server.createUser('free', 'service');
+  await server.createUser('acme', 'service');
+  await root.all("CREATE NAMESPACE app; ALTER USER 'acme' FOR 'acme-%'");
+  acme = await server.login('acme');
+});
+after(() => server.stop());
+
+/** Creates a table and a topic with one message, which is also a dead letter in `name_dead`. The policy comes last. */
+async function create(name: string, payload = 'full'): Promise<void> {
+  const consume = `CONSUME FROM ${name} GROUP 'g' PARTITION 0`;
+  await root.all(`CREATE SHARED TABLE ${name} (id TEXT PRIMARY KEY); CREATE TOPIC ${name}_dead;
+    CREATE TOPIC ${name} WITH (max_deliveries = 1, dead_letter = '${name}_dead');
+    ALTER TOPIC ${name} ADD SOURCE ${name} ON INSERT WITH (payload = '${payload}')`);
+  await root.ok(`INSERT INTO ${name} VALUES ('secret')`);
+  await root.all(`${consume}; NACK ${name} GROUP 'g' OFFSET 0; ${consume}`);
+  await root.ok(`CREATE POLICY closed ON ${name} USING (FALSE)`);
+}
+const read = async (as: Client, topic: string) =>
+  (await as.objects(`CONSUME FROM ${topic} FROM EARLIEST`)).map((m) => m.key);
+const assertDenied = (as: Client, topic: string) => as.fail(`CONSUME FROM ${topic} FROM EARLIEST`, 'PERMISSION_DENIED');
+
+test('after DROP SOURCE, a bound account receives only the other messages', async () => {
+  await create('app.a');
+  await root.ok('ALTER TOPIC app.a DROP SOURCE app.a');
+  await root.all("PUBLISH TO app.a KEY 'open' VALUE 'v'");
+  assert.deepEqual([await read(acme, 'app.a'), await read(free, 'app.a')], [['open'], ['secret', 'open']]);
+  await assertDenied(acme, 'app.a_dead');
+  await root.ok('ALTER TABLE app.a FORCE ROW LEVEL SECURITY');
+  await assertDenied(free, 'app.a');
+});
+
+test('keys and dead letters stay closed without their source, link or topic', async () => {
+  await create('app.b', 'key');
+  await root.all("ALTER TOPIC app.b SET (dead_letter = ''); ALTER TOPIC app.b DROP SOURCE app.b");
+  await create('app.c');
+  await root.ok('DROP TOPIC app.c');
+  for (const topic of ['app.b', 'app.b_dead', 'app.c_dead']) {
+    await assertDenied(acme, topic);
+    assert.deepEqual(await read(free, topic), ['secret']);
+  }
+});
+
+test('the forced policies of a dropped table still apply after a restart', async () => {
+  await create('app.d');
+  await root.ok('ALTER TABLE app.d FORCE ROW LEVEL SECURITY');
+  await root.ok('DROP TABLE app.d');
+  await server.restart();
+  for (const topic of ['app.d', 'app.d_dead']) {
+    await assertDenied(acme, topic);
+    await assertDenied(free, topic);
+    assert.deepEqual(await read(root, topic), ['secret']);
+  }
+});
