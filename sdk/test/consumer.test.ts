@@ -71,7 +71,7 @@ async function workUntil(enough: () => unknown, options: Options): Promise<void>
 test('consumeBatch() decodes and leases messages, and ack() acknowledges them', async () => {
   await createTopic('work.batches', 'PARTITIONS 3');
   await add([1, 'a'], [2, 'b']);
-  const request = { topic: 'work.batches', group_id: 'g', start: 'earliest' } as const;
+  const request = { topic: 'work.batches', group_id: 'g' } as const;
   const { messages, has_more } = await client.consumeBatch<Job>(request);
   assert.equal(has_more, false);
   assert.deepEqual(

@@ -415,10 +415,7 @@ describe('a loaded dump', () => {
 
   test('has the options of namespaces and topics', async () => {
     await same("SELECT options FROM system.namespaces WHERE name = 'n'", 1);
-    await same(
-      'SELECT topic_id, partitions, retention_seconds, keeps_unacknowledged, routes FROM system.topics ORDER BY 1',
-      3,
-    );
+    await same('SELECT topic_id, partitions, retention_seconds, routes FROM system.topics ORDER BY 1', 3);
   });
 
   test('does not reuse the ids of deleted rows', async () => {

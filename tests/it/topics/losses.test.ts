@@ -64,6 +64,8 @@ test('only an explicit retention_seconds deletes unacknowledged messages', async
     await publish(topic, 3);
     await root.all(`CONSUME FROM ${topic} GROUP 'g' LIMIT 1; ACK ${topic} GROUP 'g' OFFSET 0`);
   }
+  const dump = (await root.rows('SELECT definition FROM kalam_definitions()')).join('\n');
+  assert.match(dump, /kept"? SET \(retention_seconds = DEFAULT,[^]*week"? SET \(retention_seconds = 604800,/);
   clock.set(8 * 24);
   await server.restart();
   await root.ok('CREATE TOPIC app.other');

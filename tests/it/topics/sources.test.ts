@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { awaitJob } from '../lib/cold.js';
 import type { Client, Row } from '../lib/http.js';
+import { createProject } from '../lib/project.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
@@ -166,4 +167,18 @@ test('a restored table remains a source of the topics of the table that it repla
     'insert own 52 1',
     'update pool 50 5',
   );
+});
+
+test('a source publishes a write for all users by default, unless it is a migration', async (t) => {
+  await root.all(`CREATE USER TABLE s.due (id INT PRIMARY KEY, n INT); CREATE TOPIC s.plain; CREATE TOPIC s.mirror;
+    ALTER TOPIC s.plain ADD SOURCE s.due ON UPDATE;
+    ALTER TOPIC s.mirror ADD SOURCE s.due ON UPDATE WITH (causes = 'migration')`);
+  await root.ok('INSERT INTO s.due VALUES (1, 0)');
+  const update = 'EXECUTE AS ALL USERS (UPDATE s.due SET n = n + 1 WHERE TRUE);';
+  await root.ok(update);
+  const files = { 'migrations/1_fill.sql': `-- kalam: no-transaction\n${update}` };
+  await createProject(t, files, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() }).run('kalam migrate');
+
+  const causes = async (topic: string) => (await root.objects(`CONSUME FROM ${topic}`)).map((m) => m.cause);
+  assert.deepEqual([await causes('s.plain'), await causes('s.mirror')], [['all_users'], ['all_users', 'migration']]);
 });
