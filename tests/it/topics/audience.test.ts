@@ -27,9 +27,11 @@ async function create(name: string, payload = 'full'): Promise<void> {
   await root.all(`${consume}; NACK ${name} GROUP 'g' OFFSET 0; ${consume}`);
   await root.ok(`CREATE POLICY closed ON ${name} USING (FALSE)`);
 }
-const read = async (as: Client, topic: string) =>
-  (await as.objects(`CONSUME FROM ${topic} FROM EARLIEST`)).map((m) => m.key);
-const assertDenied = (as: Client, topic: string) => as.fail(`CONSUME FROM ${topic} FROM EARLIEST`, 'PERMISSION_DENIED');
+let groups = 0;
+// A bound account needs a group with its own name.
+const consumeAll = (topic: string) => `CONSUME FROM ${topic} GROUP 'acme/${groups++}'`;
+const read = async (as: Client, topic: string) => (await as.objects(consumeAll(topic))).map((m) => m.key);
+const assertDenied = (as: Client, topic: string) => as.fail(consumeAll(topic), 'PERMISSION_DENIED', /former source/);
 
 test('after DROP SOURCE, a bound account receives only the other messages', async () => {
   await create('app.a');
