@@ -7,7 +7,7 @@
 #include "catalog/domain.h"
 #include "catalog/index.h"
 #include "catalog/internal.h"
-#include "catalog/topic_audience.h"
+#include "catalog/topics/audience.h"
 #include <stdlib.h>
 
 /* ---- namespaces ---- */

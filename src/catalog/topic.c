@@ -4,44 +4,15 @@
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "base/format.h"
 #include "catalog/internal.h"
-#include "catalog/topic_audience.h"
+#include "catalog/topics/audience.h"
 
 #define FILTER_MAX (16u << 10) /* maximum size of the SQL condition that selects a table's rows for a topic, in bytes */
 #define TOPICS_MAX 10000
-
-/* Stores the topic's record, and adds a decoded copy of it to the unpublished snapshot, which guarantees that memory
- * and disk agree. */
-enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err) {
-    struct kl_buf rec;
-    struct kl_topic *decoded;
-    kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);
-    kl_catalog__topic_encode(&rec, spec);
-    enum kl_rc rc =
-        rec.failed ? kl_fail(err, KL_E_TOO_LARGE, "the definition of topic %s.%s is too large", spec->ns, spec->name)
-                   : kl_catalog__topic_decode(spec->id, kl_buf_view(&rec), &decoded, err);
-    if (rc == KL_OK) {
-        struct kl_catalog__key key;
-        kl_catalog__key_topic(&key, spec->id);
-        kl_batch_put(c->batch, KL_CF_META, kl_catalog__key_view(&key), kl_buf_view(&rec));
-        kl_catalog__cat_put_topic(kl_catalog__draft(c), decoded);
-    }
-    kl_buf_deinit(&rec);
-    return rc;
-}
 
 static void split_name(const char *qualified, struct kl_slice *ret_ns, struct kl_slice *ret_name) {
     const char *dot = strchr(qualified, '.');
     *ret_ns = kl_slice(qualified, dot ? (size_t)(dot - qualified) : 0);
     *ret_name = kl_slice_from(kl_slice_str(qualified), dot ? ret_ns->len + 1 : 0);
-}
-
-struct kl_topic *kl_cat_topic_named(const struct kl_cat *cat, const char *qualified) {
-    struct kl_slice ns, name;
-    if (qualified == NULL) {
-        return NULL;
-    }
-    split_name(qualified, &ns, &name);
-    return kl_cat_topic(cat, ns, name);
 }
 
 /* Returns true if the chain of dead-letter topics that starts at `dead_letter` leads back to the topic `ns`.`name`, so
@@ -123,18 +94,6 @@ enum kl_rc kl_cat_create_topic(struct kl_catalog *c, struct kl_slice ns, struct 
     kl_arena_deinit(&arena);
     *ret_id = t.id;
     return rc;
-}
-
-struct kl_topic kl_catalog__topic_definition(const struct kl_topic *t) {
-    return (struct kl_topic){.id = t->id,
-        .ns = t->ns,
-        .name = t->name,
-        .options = t->options,
-        .sources = t->sources,
-        .n_sources = t->n_sources,
-        .legacy = t->legacy,
-        .created_us = t->created_us,
-        .updated_us = t->updated_us};
 }
 
 enum kl_rc kl_cat_set_topic(struct kl_catalog *c, struct kl_topic *t, const struct kl_topic_options *options,

@@ -1,7 +1,7 @@
 /* A statement validates its options in the query pool, where it may block. The metadata writer then commits the record,
  * the consumer group and any new topic together. */
 #include "ddl/ddl_connector.h"
-#include "catalog/topic_audience.h"
+#include "catalog/topics/audience.h"
 #include "modules/topics/connector_groups.h"
 #include "sql/plan/connector.h"
 #include "storage/writer/replicate.h"
@@ -237,7 +237,6 @@ static enum kl_rc define_connector(
 
 /* ---- ALTER ---- */
 
-/* Stores the new state or options. Each change restarts the connector, so RESUME also retries delayed messages. */
 /* Records the audience of a connector's dead letters in their topic, before the link between them ends. */
 static void retire_dead_letter(struct kl_catalog *catalog, const struct kl_connector *c) {
     const struct kl_cat *cat = kl__writer_current()->cat;
@@ -246,6 +245,7 @@ static void retire_dead_letter(struct kl_catalog *catalog, const struct kl_conne
     kl_cat_restrict_dead_letters(catalog, kl_connector_dead_letter(c, cat), audience);
 }
 
+/* Stores the new state or options. Each change restarts the connector, so RESUME also retries delayed messages. */
 static enum kl_rc alter_connector(struct kl__ddl *d, struct kl_err *err) {
     static const char *const outcomes[] = {[KL_ALTER_CONNECTOR_SET] = "altered",
         [KL_ALTER_CONNECTOR_PAUSE] = "paused",

@@ -12,7 +12,7 @@
  * The extension requires format 28, and is written only if it is needed. Without it, a source omits the cause all_users
  * if it omits migration. */
 #include "catalog/internal.h"
-#include "catalog/topic_audience.h"
+#include "catalog/topics/audience.h"
 #include <stdlib.h>
 
 #define FORMAT 1
@@ -202,6 +202,12 @@ struct kl_topic *kl_cat_topic(const struct kl_cat *cat, struct kl_slice ns, stru
     bool found;
     size_t i = find_topic(cat, ns, name, &found);
     return found ? cat->topics[i] : NULL;
+}
+
+struct kl_topic *kl_cat_topic_named(const struct kl_cat *cat, const char *qualified) {
+    const char *dot = qualified != NULL ? strchr(qualified, '.') : NULL;
+    return dot != NULL ? kl_cat_topic(cat, kl_slice(qualified, (size_t)(dot - qualified)), kl_slice_str(dot + 1))
+                       : NULL;
 }
 
 struct kl_topic *kl_cat_topic_by_id(const struct kl_cat *cat, uint32_t id) {

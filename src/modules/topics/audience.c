@@ -1,6 +1,6 @@
 #include "modules/topics/audience.h"
 #include "auth/privilege.h"
-#include "catalog/topic_audience.h"
+#include "catalog/topics/audience.h"
 #include "modules/topics/connectors.h"
 
 #include <stdlib.h>

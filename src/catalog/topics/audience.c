@@ -1,4 +1,4 @@
-#include "catalog/topic_audience.h"
+#include "catalog/topics/audience.h"
 #include "base/format.h"
 #include "catalog/internal.h"
 
@@ -11,11 +11,6 @@ enum kl_audience kl_table_audience(const struct kl_table *t) {
         return KL_AUDIENCE_ADMINS;
     }
     return has_rules || kl_table_is_shared(t) ? KL_AUDIENCE_UNBOUND : KL_AUDIENCE_ALL;
-}
-
-enum kl_audience kl_topic_legacy_audience(const struct kl_topic *t) {
-    enum kl_audience of_sources = KL_MAX(t->legacy.rows, t->legacy.keys);
-    return KL_MAX(of_sources, t->legacy.letters);
 }
 
 bool kl_cat_topic_leads_to(const struct kl_cat *cat, const struct kl_topic *from, const struct kl_topic *to) {

@@ -3,15 +3,18 @@
  * While a table feeds a topic, its definition decides who may consume (modules/topics/audience.h). A change that ends
  * that connection records the table's audience in kl_topic.legacy. The functions that take a struct kl_catalog run
  * between kl_catalog_begin and publish or abort, and the others on any thread. */
-#ifndef KL_CATALOG_TOPIC_AUDIENCE_H
-#define KL_CATALOG_TOPIC_AUDIENCE_H
+#ifndef KL_CATALOG_TOPICS_AUDIENCE_H
+#define KL_CATALOG_TOPICS_AUDIENCE_H
 
 #include "catalog/catalog.h"
 
 /* Returns the accounts that may read all rows of a table even without its grants. Accepts NULL. */
 enum kl_audience kl_table_audience(const struct kl_table *t);
 /* Returns the narrowest audience in t->legacy. */
-enum kl_audience kl_topic_legacy_audience(const struct kl_topic *t);
+static inline enum kl_audience kl_topic_legacy_audience(const struct kl_topic *t) {
+    enum kl_audience of_sources = KL_MAX(t->legacy.rows, t->legacy.keys);
+    return KL_MAX(of_sources, t->legacy.letters);
+}
 /* Returns true if `from` is `to`, or if its chain of dead-letter topics leads to `to`. Accepts a NULL `from`. */
 bool kl_cat_topic_leads_to(const struct kl_cat *cat, const struct kl_topic *from, const struct kl_topic *to);
 /* Returns the narrowest audience of a topic's messages, including the dead letters of other topics. Accepts NULL. */
