@@ -37,10 +37,15 @@ describe('one server', () => {
 
   test("an existing consumer group receives the messages of a user's new partition", async () => {
     await root.all("CONSUME FROM a.t GROUP 'g'; INSERT INTO a.own VALUES (1)");
+    await root.all("CONSUME FROM a.t GROUP 'gone'; ALTER TOPIC a.t DROP GROUP 'gone'");
     assert.match(await root.message('CLUSTER ENABLE SHARDING'), /lagging consumer groups/);
     await root.all('INSERT INTO a.own VALUES (2); INSERT INTO a.common VALUES (1)');
     assert.deepEqual(await consume(root, "a.t GROUP 'g'"), ['0:0', '0:1', `${own}:0`]);
-    assert.deepEqual(await consume(root, "a.t GROUP 'late'"), []);
+    assert.deepEqual(await consume(root, "a.t GROUP 'late' FROM LATEST"), []);
+    assert.deepEqual(await consume(root, "a.t GROUP 'new'"), ['0:0', '0:1', `${own}:0`]);
+    assert.deepEqual(await consume(root, "a.t GROUP 'gone'"), []);
+    await root.ok("ALTER TOPIC a.t DROP GROUP 'new'");
+    assert.deepEqual(await consume(root, "a.t GROUP 'new'"), []);
 
     const args = [
       '--url',

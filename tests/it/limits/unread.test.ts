@@ -225,7 +225,10 @@ test('consumers and listeners that have waited for space receive every message',
   const socket = await Socket.open(owner.worker, { path: '/v1/ws' });
   const ids = Array.from({ length: 16 }, (_, i) => `patient${i}`);
   for (const id of ids) {
-    socket.send({ type: 'consume', consume: { id, topic_id: 'public.news', group_id: id, max_in_flight: ROWS } });
+    socket.send({
+      type: 'consume',
+      consume: { id, topic_id: 'public.news', group_id: id, start: 'Latest', max_in_flight: ROWS },
+    });
     await socket.find((m) => m.type === 'consume_ack' && m.id === id);
   }
   const listener = await Wire.connect(server, { user: 'worker' });

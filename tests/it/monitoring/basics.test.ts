@@ -47,6 +47,8 @@ test('a consumer group with a large lag is a problem while its worker is active'
   assert.ok(found.since);
   assert.equal((await scrape(server.url)).get('problems{problem="group_behind",severity="warning"}'), 1);
   await root.ok('CLEAR TOPIC m.events');
+  assert.deepEqual(await root.rows('SELECT problem FROM system.problems'), [['group_lost']]);
+  await root.ok("ALTER TOPIC m.events DROP GROUP 'mailer'");
   assert.deepEqual(await problems(), []);
 });
 

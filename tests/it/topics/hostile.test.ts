@@ -78,7 +78,10 @@ test('a consumer that loses its access while waiting receives no more messages',
   ] as const) {
     const service = await server.createUser(name, 'service');
     const socket = await Socket.open(service, { path: '/v1/ws?compress=false' });
-    socket.send({ type: 'consume', consume: { id: 'c', topic_id: 'h.log', group_id: `${name} pushed` } });
+    socket.send({
+      type: 'consume',
+      consume: { id: 'c', topic_id: 'h.log', group_id: `${name} pushed`, start: 'Latest' },
+    });
     await socket.find((m) => m.type === 'consume_ack');
     const polled = consume(service, name, { start: 'Latest', timeout_seconds: 20 });
     const begun = () => root.value('SELECT count(*) FROM system.topic_groups WHERE group_id = $1', [name]);
