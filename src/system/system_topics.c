@@ -1,6 +1,7 @@
 /* Generates the system tables that describe topics and consumer groups. SHOW TOPICS also reads these rows, and is open
  * to the roles that may consume. */
 #include "catalog/system_ids.h"
+#include "catalog/topics/causes.h"
 #include "system/system_internal.h"
 #include "topic_log/shards.h"
 #include "topic_log/topic_log.h"
@@ -21,14 +22,8 @@ static void put_routes(struct kl__sys *r, const struct kl_topic *t) {
         kl_buf_puts(&b, b.len > 1 ? ",{\"table\":" : "{\"table\":");
         kl_json_str(&b, table->qualified);
         kl_buf_printf(&b, ",\"op\":\"%s\",\"payload\":\"%s\"", kl_change_op_name(s->op), kl_payload_name(s->payload));
-        const char *separator = "";
         kl_buf_puts(&b, ",\"causes\":\"");
-        for (enum kl_cause cause = 0; cause < KL_CAUSES; cause++) {
-            if (!(s->omitted_causes & 1u << cause)) {
-                kl_buf_printf(&b, "%s%s", separator, kl_cause_name(cause));
-                separator = ", ";
-            }
-        }
+        kl_topic_source_put_causes(s, &b);
         kl_buf_putc(&b, '"');
         if (s->filter != NULL) {
             kl_buf_puts(&b, ",\"filter\":");

@@ -3,6 +3,7 @@
  * Any topic can receive the dead letters of another, and a connector FROM TABLE creates its own topic. All topics
  * therefore come first, and everything that refers to one follows. Connectors are paused, so that a copy of a database
  * contacts no other system. */
+#include "catalog/topics/causes.h"
 #include "modules/connectors/connector.h"
 #include "system/pg_catalog/dump.h"
 
@@ -108,14 +109,8 @@ static void put_source(struct kl__dump *d, const struct kl_topic *t, const struc
         kl_buf_printf(d->text, " WHERE %s", s->filter);
     }
 
-    const char *separator = "";
     kl_buf_printf(d->text, " WITH (payload = '%s', causes = '", kl_payload_name(s->payload));
-    for (enum kl_cause cause = 0; cause < KL_CAUSES; cause++) {
-        if (!(s->omitted_causes & 1u << cause)) {
-            kl_buf_printf(d->text, "%s%s", separator, kl_cause_name(cause));
-            separator = ", ";
-        }
-    }
+    kl_topic_source_put_causes(s, d->text);
     kl_buf_puts(d->text, "')");
 }
 
