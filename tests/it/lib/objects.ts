@@ -183,7 +183,7 @@ export const SAMPLES: Record<string, Sample> = {
       `ALTER TOPIC o.work SET (max_deliveries = 3, dead_letter = 'o.failed', fair = true);
       ALTER TOPIC o.work ADD SOURCE o.notes ON INSERT WHERE id > 5`,
     ],
-    read: ['SELECT topic_id, max_deliveries, dead_letter, fair, keeps_unacknowledged, routes FROM system.topics'],
+    read: ['SELECT topic_id, max_deliveries, dead_letter, fair, routes FROM system.topics'],
   },
   connector: {
     create: ["CREATE CONNECTOR o.hook FROM TABLE o.board TO WEBHOOK 'https://a.example/' WITH (paused = true)"],
