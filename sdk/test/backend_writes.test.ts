@@ -89,6 +89,23 @@ test("a proxy's page with the status 200 is not read as the text of a stream", a
   assert.deepEqual(texts, ['text']);
 });
 
+test('a logout sends the text that a writer has queued', async () => {
+  await server.root().ok("CREATE USER 'leaver' WITH PASSWORD 'Long-Enough-7!'");
+  const client = createClient({ url: server.url });
+  const login = () => client.login({ user: 'leaver', password: 'Long-Enough-7!' });
+  await login();
+  const out = await writeStream(client, 'left');
+  await out.write('a');
+  await out.flush();
+  await out.write('b');
+  await client.logout();
+  await out.flush();
+
+  await login();
+  const { url, headers } = streamOptions(client, 'left');
+  assert.equal(await (await fetch(url, { headers: { authorization: await headers.authorization() } })).text(), 'ab');
+});
+
 test('a restart fences the earlier writer, and a deletion discards unsent text', async () => {
   const old = await writeStream(backend, 'twice', options);
   const out = await writeStream(backend, 'twice', options);

@@ -58,7 +58,7 @@ beforeEach(() =>
   server.root().all(`INSERT INTO app.docs (id) VALUES ('${++key}');
   INSERT INTO app.members VALUES ('u0', '${key}'), ('u1', '${key}'), ('u2', '${key}')`),
 );
-afterEach(() => providers.splice(0).forEach((provider) => provider.destroy()));
+afterEach(() => Promise.all(providers.splice(0).map((provider) => provider.destroy())));
 after(async () => {
   for (const { client, network } of users) {
     await client.disconnect();
@@ -74,6 +74,66 @@ test("a proxy's page with the status 200 does not complete an append", async (t)
   mock.mockImplementationOnce(async () => new Response('Sign in'));
   await type(editor, 'b');
   assert.equal(await storedText(), 'ab');
+});
+
+test('destroy sends the last edit and its readable copy, and no later change', async () => {
+  const doc = new Y.Doc();
+  const text = doc.getText();
+  const editor = open(0, doc, { text: { column: 'plain', value: () => text.toString() } });
+  await type(editor, 'a');
+  for (let i = 0; i < 100; i++) {
+    text.insert(text.length, 'b'); // so many updates are encoded from the document
+  }
+  const destroyed = editor.destroy();
+  text.delete(0, text.length);
+  assert.equal(await destroyed, true);
+  const expected = 'a'.padEnd(101, 'b');
+  assert.equal(await storedText(), expected);
+  assert.equal(await server.root().value(`SELECT plain FROM app.docs WHERE id = '${key}'`), expected);
+});
+
+test('destroying a Y.Doc that is still loading sends its edits and their older state', async () => {
+  const doc = new Y.Doc();
+  doc.getText().insert(0, 'a');
+  const editor = open(0, doc);
+  doc.getText().insert(1, 'b');
+  doc.destroy();
+  assert.equal(await editor.destroy(), true);
+  assert.equal(await storedText(), 'ab');
+});
+
+test('destroy repeats a failed request, and reports a rejected edit', async (t) => {
+  const [editor, removed] = [open(0), open(1)];
+  await Promise.all([type(editor, 'a'), removed.synced()]);
+  const { mock } = t.mock.method(globalThis, 'fetch');
+  mock.mockImplementationOnce(() => Promise.reject(new TypeError('fetch failed')));
+  editor.doc.getText().insert(1, 'b');
+  assert.equal(await editor.destroy(), true);
+
+  await server.root().ok(`DELETE FROM app.members WHERE user_id = 'u1' AND document = '${key}'`);
+  removed.doc.getText().insert(0, 'c');
+  assert.equal(await removed.destroy(), false);
+  assert.equal(await storedText(), 'ab');
+});
+
+test('a logout sends the last edit, of an open provider and of one that was just destroyed', async () => {
+  await server.root().all(`CREATE USER 'leaver' WITH PASSWORD 'Long-Enough-7!';
+    INSERT INTO app.members VALUES ('leaver', '${key}')`);
+  const client = createClient({ url: server.url, logLevel: LogLevel.None });
+  for (const text of ['open', 'destroyed']) {
+    await client.login({ user: 'leaver', password: 'Long-Enough-7!' });
+    const editor = new KalamProvider(client, { table: 'app.docs', column: 'content', key }, new Y.Doc());
+    await editor.synced();
+    editor.doc.getText().insert(0, text);
+    if (text === 'destroyed') {
+      void editor.destroy();
+    }
+    await client.logout();
+    assert.equal(client.currentUser(), null);
+    assert.equal(await editor.destroy(), true);
+  }
+  await client.disconnect();
+  assert.equal(await storedText(), 'destroyedopen');
 });
 
 test('three clients converge after random edits, disconnections, reloads and compactions', async () => {
@@ -389,7 +449,16 @@ test('a new provider for the same Y.Doc has a visible cursor', async () => {
   await shows({ at: 0 });
 });
 
+test("the guide's cursor table rejects the cursors of another document column", async () => {
+  const target = { table: 'app.docs', column: 'other', key };
+  const other = new KalamProvider(users[0].client, target, new Y.Doc(), { presence: 'app.cursors' });
+  providers.push(other);
+  await eventually(() => assert.match(String(other.getSnapshot().error), /one_document_column/));
+  assert.deepEqual(await server.root().rows(`SELECT client FROM app.cursors WHERE document = '${key}'`), []);
+});
+
 test('documents with the same key have separate cursors', async () => {
+  await server.root().ok('ALTER TABLE app.cursors DROP CONSTRAINT one_document_column');
   const options = { presence: 'app.cursors' };
   providers.push(new KalamProvider(users[0].client, { table: 'app.docs', column: 'other', key }, new Y.Doc(), options));
   const cursors = () => server.root().rows(`SELECT client FROM app.cursors WHERE document = '${key}'`);

@@ -29,6 +29,26 @@ export interface Client<S extends Tables<S> = AnyTables>
   readonly [core]: Core;
 }
 
+/** How long a logout waits for buffered writes. It is short, because the user's data is on the device until then. */
+const LOGOUT_FLUSH_MS = 2000;
+
+/** Sends the writes that other packages have buffered, and logs out. Without such writes, it does not wait. */
+async function flushAndLogOut(server: Core, account?: Account): Promise<void> {
+  const writes = [...server.beforeLogout].flatMap((flush) => flush() ?? []);
+  if (writes.length > 0) {
+    const user = account?.calls.currentUser();
+    await new Promise((resolve) => {
+      const timer = setTimeout(resolve, LOGOUT_FLUSH_MS);
+      void Promise.allSettled(writes).then(() => resolve(clearTimeout(timer)));
+    });
+    const next = account?.calls.currentUser();
+    if (next && next.id !== user?.id) {
+      return; // Another user's login has already ended the session.
+    }
+  }
+  await (account?.calls ?? server).logout();
+}
+
 /** Creates a client, which sends nothing until its first call. Throws a `TypeError` if `url` is missing or invalid. */
 export function createClient<S extends Tables<S> = AnyTables>(initial: ClientOptions): Client<S> {
   const options = { ...initial }; // a copy, because setters such as `setLogLevel` modify it
@@ -45,6 +65,7 @@ export function createClient<S extends Tables<S> = AnyTables>(initial: ClientOpt
     ...createOlderLiveCalls(live),
     ...createSessionCalls(server, options),
     ...(account?.calls ?? withoutAccount(server)),
+    logout: () => flushAndLogOut(server, account),
     ...createWatches({ ...server, options }, account?.calls.onUser),
     [core]: server,
   } satisfies Client as never; // `S` restricts only the types

@@ -95,6 +95,11 @@ export interface Core {
   readonly device?: AttachedQueue;
   /** The hooks of end-to-end encryption, if the client has keys. */
   readonly keys?: KeyHooks;
+  /**
+   * Callbacks that send buffered writes, which the client's `logout` awaits briefly. A callback returns undefined if it
+   * has nothing to send.
+   */
+  readonly beforeLogout: Set<() => Promise<unknown> | undefined>;
   /** Ends all live queries and closes the connection. The next call invokes `authProvider` and connects again. */
   disconnect(): void;
   /**
@@ -202,6 +207,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     keys,
     device: device && (keys?.device(device) ?? device),
     run: keys?.run(runQueued) ?? runQueued,
+    beforeLogout: new Set(),
     disconnect() {
       tokens.forget();
       live.close();

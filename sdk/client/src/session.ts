@@ -63,7 +63,10 @@ export interface SessionOptions extends CoreOptions {
 }
 
 /** Creates the session methods. `options` must be the object that the core reads, because the setters modify it. */
-export function createSessionCalls({ tokens, live, ...core }: Core, options: SessionOptions): SessionCalls {
+export function createSessionCalls(
+  { tokens, live, ...core }: Core,
+  options: SessionOptions,
+): Omit<SessionCalls, 'logout'> {
   const { socket } = live;
   const set =
     <Name extends keyof SessionOptions>(name: Name) =>
@@ -82,7 +85,6 @@ export function createSessionCalls({ tokens, live, ...core }: Core, options: Ses
       return live.connect();
     },
     disconnect,
-    logout: core.logout,
     shutdown: disconnect,
     // The fallback key is never used, because browsers that lack Symbol.asyncDispose do not support `await using`
     // either.

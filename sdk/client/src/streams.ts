@@ -271,8 +271,10 @@ export async function writeStream(
     queued += text;
     unsentBytes += encoder.encode(text).length;
     if (queued && !sending) {
-      sending = drain();
-      sending.catch(() => (hasFailed = true));
+      const drained = (sending = drain());
+      const flush = () => drained;
+      client[core].beforeLogout.add(flush);
+      drained.catch(() => (hasFailed = true)).finally(() => client[core].beforeLogout.delete(flush));
     }
   }
 

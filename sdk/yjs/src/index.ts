@@ -2,7 +2,8 @@
 //
 // One loop reads updates, and another sends the local ones. Yjs updates are idempotent, so a failed request is simply
 // repeated. After each read of the whole document, the provider also sends any local state that the server lacks. That
-// covers edits from before a reload, and a server that was restored from a backup.
+// covers edits from before a reload, and a server that was restored from a backup. `destroy` ends both loops, and
+// sends the remaining edits from a copy of the document.
 import { core, KalamError, quoteTable, type Client } from '@kalamdb/client';
 import type { Awareness } from 'y-protocols/awareness';
 import * as Y from 'yjs';
@@ -31,6 +32,8 @@ export interface ProviderState {
 /** The minimum time between two requests of a loop, during which updates accumulate. */
 const BATCH_MS = 40;
 const TEXT_DELAY_MS = 2000;
+/** How often `destroy` tries to reach the server. The delays between the attempts add up to about three seconds. */
+const FINAL_ATTEMPTS = 5;
 const COMPACT_MIN_BYTES = 8192;
 const MERGED_UPDATES_MAX = 64;
 const MERGED_BYTES_MAX = 16_384;
@@ -61,12 +64,14 @@ function applyAll(doc: Y.Doc, updates: Uint8Array[], origin?: unknown): void {
   );
 }
 
-/** Encodes the state after `since`. It uses a copy, because an undo manager retains deleted content in `doc`. */
-function encodeState(doc: Y.Doc, since?: Uint8Array): Uint8Array {
+function copyOf(doc: Y.Doc): Y.Doc {
   const copy = new Y.Doc({ gc: doc.gc, gcFilter: doc.gcFilter });
   Y.applyUpdate(copy, Y.encodeStateAsUpdate(doc));
-  return Y.encodeStateAsUpdate(copy, since);
+  return copy;
 }
+
+/** Encodes the state after `since`. It uses a copy, because an undo manager retains deleted content in `doc`. */
+const encodeState = (doc: Y.Doc, since?: Uint8Array) => Y.encodeStateAsUpdate(copyOf(doc), since);
 
 /** Merges updates. Many or large ones are encoded from `doc`, which joins characters and omits deleted text. */
 function merge(doc: Y.Doc, updates: Uint8Array[]): Uint8Array {
@@ -78,6 +83,16 @@ function merge(doc: Y.Doc, updates: Uint8Array[]): Uint8Array {
     Y.parseUpdateMeta(update).from.forEach((clock, id) => before.set(id, Math.min(clock, before.get(id) ?? 0)));
   }
   return encodeState(doc, Y.encodeStateVector(before));
+}
+
+/** Returns a readable copy with the present value, or none if the application can no longer compute it. */
+function freeze(text: ProviderOptions['text']): ProviderOptions['text'] {
+  try {
+    const value = text?.value() ?? '';
+    return text && { column: text.column, value: () => value };
+  } catch (thrown) {
+    console.error(thrown);
+  }
 }
 
 export class KalamProvider {
@@ -94,7 +109,12 @@ export class KalamProvider {
   private snapshotBytes = 0;
   /** Grows after a failed snapshot, so that the upload is not repeated for each edit. */
   private compactMinBytes = COMPACT_MIN_BYTES;
+  /** The document and the readable copy that are sent. `destroy` replaces them with copies that no longer change. */
+  private source: Y.Doc;
+  private text: ProviderOptions['text'];
   private isSending = false;
+  private batch?: Promise<void>;
+  private destroyed?: Promise<boolean>;
   private mayCreate = true;
   private writeError?: KalamError;
   /** True if this client has edited since its last snapshot. Clients that only read never compact. */
@@ -118,6 +138,9 @@ export class KalamProvider {
     quoteTable(options.presence ?? target.table); // rejects an invalid name now, instead of in the background
     this.stream = new DocumentStream(client[core], target, this.stopped.signal);
     this.awareness = createAwareness(doc);
+    this.source = doc;
+    this.text = options.text;
+    client[core].beforeLogout.add(this.beforeLogout);
     doc.on('update', this.onUpdate);
     doc.on('destroy', this.destroy);
     void this.readUpdates();
@@ -196,8 +219,66 @@ export class KalamProvider {
     }
   }
 
-  /** Stops synchronizing. Unsent edits remain only in the Yjs document, so wait for `synced()` first. */
-  readonly destroy = (): void => this.stop(new KalamError('ABORTED', 'the provider was destroyed'));
+  /**
+   * Detaches the document immediately, and sends the remaining edits and their readable copy. Resolves to false if the
+   * server has rejected an edit or is unreachable. Such an edit remains only in the Yjs document.
+   */
+  readonly destroy = (): Promise<boolean> => (this.destroyed ??= this.finish());
+
+  private async finish(): Promise<boolean> {
+    const { status } = this.state;
+    if (status === 'error') {
+      return this.unsent.length === 0;
+    }
+    const mustSend = this.hasUnsent();
+    if (mustSend) {
+      this.source = copyOf(this.doc);
+      // A document that is not live may lack other users' edits, so its text must not replace theirs.
+      this.text = status === 'live' ? freeze(this.text) : undefined;
+    }
+    const sending = mustSend && this.flush(FINAL_ATTEMPTS);
+    this.stop(new KalamError('ABORTED', 'the provider was destroyed'));
+    await sending;
+    this.client[core].beforeLogout.delete(this.beforeLogout);
+    return this.unsent.length === 0;
+  }
+
+  private readonly beforeLogout = () => this.destroyed ?? (this.hasUnsent() ? this.flush(1) : undefined);
+
+  private hasUnsent(): boolean {
+    return this.unsent.length > 0 || (this.text !== undefined && this.batchesInText < this.batchesSent);
+  }
+
+  /** Sends the unsent edits and the readable copy without a delay, even if the provider is not live. Never rejects. */
+  private async flush(attempts: number): Promise<void> {
+    const { status } = this.state;
+    if (status === 'loading') {
+      this.unsent.push(encodeState(this.source)); // the edits can depend on older state that the server lacks
+    }
+    for (let attempt = 1; ; attempt++) {
+      try {
+        if (!this.stream.epoch) {
+          await this.stream.put();
+        }
+        while (this.unsent.length > 0) {
+          await this.sendBatch();
+        }
+        await this.textWrite; // It may have an older text.
+        if (status !== 'live' || !this.hasUnsent()) {
+          return;
+        }
+        await this.writeText();
+      } catch (error) {
+        if (!(error as KalamError).retryable) {
+          return;
+        }
+      }
+      if (attempt === attempts || !this.hasUnsent()) {
+        return;
+      }
+      await new Promise((resolve) => setTimeout(resolve, backoffMs(attempt)));
+    }
+  }
 
   private stop(error: KalamError): void {
     if (this.stopped.signal.aborted) {
@@ -265,12 +346,12 @@ export class KalamProvider {
     this.writeError = undefined;
     for (let failures = 0; this.unsent.length > 0 && this.state.status === 'live' && !this.writeError; ) {
       await this.pause(failures > 0 ? backoffMs(failures) : BATCH_MS);
+      if (this.stopped.signal.aborted || this.unsent.length === 0) {
+        break;
+      }
       try {
         await this.sendBatch();
-        this.batchesSent++;
         failures = 0;
-        this.scheduleText();
-        this.setState({ error: undefined });
       } catch (cause) {
         const error = cause as KalamError;
         failures++;
@@ -285,10 +366,21 @@ export class KalamProvider {
     this.isSending = false;
   }
 
-  /** Sends the updates that are unsent now, in one request if they fit. */
-  private async sendBatch(): Promise<void> {
+  /** Sends a batch, or joins the one in progress. */
+  private sendBatch(): Promise<void> {
+    const send = async () => {
+      await this.appendUnsent();
+      this.batchesSent++;
+      this.scheduleText();
+      this.setState({ error: undefined });
+    };
+    return (this.batch ??= send().finally(() => (this.batch = undefined)));
+  }
+
+  /** Appends the updates that are unsent now, in one request if they fit. */
+  private async appendUnsent(): Promise<void> {
     let count = this.unsent.length;
-    let parts = [merge(this.doc, [...this.unsent])];
+    let parts = [merge(this.source, [...this.unsent])];
     for (let part = parts.shift(); part; part = parts.shift()) {
       let halves = part.length > UPDATE_BYTES_MAX && split(part);
       try {
@@ -341,11 +433,11 @@ export class KalamProvider {
   private writeText(): Promise<void> {
     const write = async (batches: number) => {
       try {
-        await this.stream.put(undefined, this.options.text);
+        await this.stream.put(undefined, this.text);
         this.batchesInText = batches;
       } catch (cause) {
         const error = cause as KalamError;
-        if (!error.retryable && error.code !== 'CONFLICT' && !this.stopped.signal.aborted) {
+        if (!error.retryable && error.code !== 'CONFLICT') {
           this.batchesInText = batches; // the same text would be rejected again
           this.report(error);
         }
@@ -360,6 +452,7 @@ export class KalamProvider {
     for (let failures = 0; !this.stopped.signal.aborted; ) {
       try {
         const page = await this.stream.read(this.offset);
+        this.stopped.signal.throwIfAborted();
         if (!page) {
           await this.create(failures++);
           continue;
@@ -385,7 +478,8 @@ export class KalamProvider {
         if (error.retryable) {
           this.setState(this.state.status === 'live' && error.status !== 429 ? { status: 'reconnecting' } : {});
           await this.pause(Math.max(backoffMs(failures++), error.retryAfterMs ?? 0));
-        } else {
+        } else if (!this.stopped.signal.aborted) {
+          this.client[core].beforeLogout.delete(this.beforeLogout);
           this.stop(error);
         }
       }
@@ -438,7 +532,7 @@ export class KalamProvider {
     }
 
     this.stored = undefined;
-    if (!this.isSending) {
+    if (!this.isSending && !this.batch) {
       this.unsent.length = 0; // the difference below includes them
     }
     if (!Y.equalSnapshots(Y.snapshot(stored), Y.snapshot(this.doc))) {

@@ -58,6 +58,7 @@ export class DocumentStream {
   constructor(
     private readonly core: Core,
     target: DocumentTarget,
+    /** Aborts the reads that wait. Other requests complete, so that no edit is lost. */
     private readonly signal: AbortSignal,
   ) {
     const table = tablePath(target.table, core.namespace);
@@ -148,6 +149,7 @@ export class DocumentStream {
     const { url } = servers;
     const target = `${this.path}?${new URLSearchParams(params)}`;
     const request = new AbortController();
+    const stopped = query.live ? this.signal : undefined;
     if (query.live) {
       this.poll = request;
     }
@@ -155,9 +157,9 @@ export class DocumentStream {
     const timer = setTimeout(abort, TIMEOUT_MS);
     let response: Response;
     let content: ArrayBuffer;
-    this.signal.addEventListener('abort', abort);
+    stopped?.addEventListener('abort', abort);
     try {
-      this.signal.throwIfAborted();
+      stopped?.throwIfAborted();
       const { signal } = request;
       const headers = { authorization: `Bearer ${token}` };
       response = await (query.live
@@ -165,7 +167,7 @@ export class DocumentStream {
         : fetch(url + target, { method, body, headers, signal, cache: 'no-store' }));
       content = await response.arrayBuffer();
     } catch (cause) {
-      this.signal.throwIfAborted();
+      stopped?.throwIfAborted();
       if (!query.live) {
         servers.leave(url); // the socket fails over by itself
       } else if (!request.signal.aborted) {
@@ -174,7 +176,7 @@ export class DocumentStream {
       throw new KalamError('NETWORK', `cannot reach ${url}`, { cause, retryable: true });
     } finally {
       clearTimeout(timer);
-      this.signal.removeEventListener('abort', abort);
+      stopped?.removeEventListener('abort', abort);
     }
 
     if (response.status === 401 && !rejected) {
