@@ -10,13 +10,15 @@ import {
   type AgentRunnerRunRequest,
   type AgentRunnerStopRequest,
   createRunEventFinalizer,
-  type RouteInfo,
   ThreadAlreadyRunningError,
 } from '@copilotkit/runtime/v2';
 import { type Client, KalamError } from '@kalamdb/client';
 import { Observable } from 'rxjs';
 import { Recorder } from './threads/recorder.js';
 import { type Run, ThreadStore } from './threads/store.js';
+import { protect, requireProtection } from './threads/suggestions.js';
+
+export { rejectSuggestions } from './threads/suggestions.js';
 
 export interface KalamRunnerOptions {
   /** The size of a run's events as JSON, beyond which the run ends with an error. The default is 4000000. */
@@ -27,13 +29,6 @@ export interface KalamRunnerOptions {
 const MAX_STREAMS = 32;
 const THREAD_FULL = 'KA002';
 
-/** A hook for `onBeforeHandler`. CopilotKit's route `suggest` runs an agent in any thread, without a login or a runner. */
-export function rejectSuggestions({ route }: { route: RouteInfo }): void {
-  if (route.method === 'agent/suggest') {
-    throw new Response('Generated suggestions are disabled.', { status: 403 });
-  }
-}
-
 export class KalamRunner extends AgentRunner {
   /** The users with requests or runs in progress. These share one store, which paces their statements. */
   readonly #active = new Map<string, { store: ThreadStore; uses: number }>();
@@ -42,12 +37,14 @@ export class KalamRunner extends AgentRunner {
 
   /**
    * The client's account needs the role `service`, and CREATEROLE unless all users have accounts. The runtime's
-   * `identifyUser` must return the name of the caller's account.
+   * `identifyUser` must return the name of the caller's account. A runtime with this runner rejects the route
+   * `suggest`, which would bypass both.
    */
   constructor(client: Client, { maxRunBytes = 4_000_000 }: KalamRunnerOptions = {}) {
     super();
     this.#client = client;
     this.#maxRunBytes = maxRunBytes;
+    protect(this);
   }
 
   /** Each user has separate threads, so no id belongs to another user. */
@@ -104,6 +101,7 @@ export class KalamRunner extends AgentRunner {
 
   /** Returns the user's store, which the caller must release. Throws if it already has `limit` uses. */
   #acquire(user: string | undefined, limit: number) {
+    requireProtection(this);
     if (!user) {
       throw new Error('the request has no user: pass identifyUser to CopilotRuntime');
     }

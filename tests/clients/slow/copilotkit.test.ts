@@ -109,7 +109,10 @@ async function createApplication(): Promise<void> {
   await buildPackages(join(dir, 'node_modules/@kalamdb'));
 
   const common = { absWorkingDir: dir, bundle: true, format: 'esm', logLevel: 'error' } as const;
-  await build({ ...common, entryPoints: ['main.ts'], outfile: 'main.mjs', platform: 'node', packages: 'external' });
+  for (const name of ['main', 'suggestions']) {
+    const files = { entryPoints: [`${name}.ts`], outfile: `${name}.mjs` };
+    await build({ ...common, ...files, platform: 'node', packages: 'external' });
+  }
   const define = { 'process.env.NODE_ENV': '"production"' };
   const loader = { '.woff': 'empty', '.woff2': 'empty', '.ttf': 'empty' } as const;
   await build({ ...common, entryPoints: ['page.tsx'], outfile: 'page.js', jsx: 'automatic', loader, define });
@@ -144,7 +147,7 @@ describe('CopilotKit', { skip: missing('copilotkit') }, () => {
     };
     writeFileSync(
       join(dir, 'tsconfig.json'),
-      JSON.stringify({ compilerOptions, files: ['main.ts', 'source/copilotkit.ts'] }),
+      JSON.stringify({ compilerOptions, files: ['main.ts', 'suggestions.ts', 'source/copilotkit.ts'] }),
     );
     execFileSync(join(root, 'node_modules/.bin/tsc'), ['-p', dir], { stdio: ['ignore', 2, 2] });
   });
@@ -324,6 +327,11 @@ describe('CopilotKit', { skip: missing('copilotkit') }, () => {
       assert.equal(await one.stop('greedy', thread), true);
       await Promise.all([run, ...followers].map(({ ended }) => ended));
     }
+  });
+
+  test('a runtime with the runner rejects the route suggest, in both modes and without a hook', () => {
+    const env = { COPILOTKIT_TELEMETRY_DISABLED: 'true' };
+    execFileSync(process.execPath, ['--preserve-symlinks', 'suggestions.mjs'], { cwd: dir, env });
   });
 
   test("another user can neither read nor stop a thread, nor reach the agent's memory of it", async () => {

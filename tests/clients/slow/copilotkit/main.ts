@@ -2,9 +2,9 @@
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { createCopilotNodeListener } from '@copilotkit/runtime/v2/node';
-import { hooks, runtime } from './runtime.js';
+import { runtime } from './runtime.js';
 
-const api = createCopilotNodeListener({ runtime, hooks, basePath: '/api' });
+const api = createCopilotNodeListener({ runtime, basePath: '/api' });
 const HTML =
   '<!doctype html><link rel="stylesheet" href="/page.css"><main></main><script type="module" src="/page.js"></script>';
 
