@@ -13,6 +13,7 @@ const PASSWORD = 'Long-Enough-7!';
 const RELEASE = 'kalamdb deploy/helm/kalamdb';
 const SETTINGS = {
   'auth.bcrypt_cost': 4,
+  'security.trusted_proxy_ranges': ['192.0.2.0/24'],
   'rate_limit.max_auth_requests_per_ip_per_sec': 0,
   // Rows are archived throughout, so the files must survive the switch to the shared volume and the moves.
   'flush.default_row_limit': 40,
@@ -66,6 +67,18 @@ class Writer {
     assert.deepEqual(lost, []);
   }
 }
+
+test('the chart trusts only the proxies that its values list', async () => {
+  const render = (options = '') => sh(`helm template ${RELEASE} ${options}`);
+  const trusting = (...ranges: string[]) =>
+    `--set-json 'settings=${JSON.stringify({ 'security.trusted_proxy_ranges': ranges })}'`;
+  const ingress = '--set ingress.host=db.example.com';
+  assert.doesNotMatch(await render(), /trusted_proxy_ranges/);
+  await assert.rejects(render(ingress), /requires security.trusted_proxy_ranges/);
+  await assert.rejects(render(trusting('10.0.0.0/8')), /any pod could forge/);
+  assert.match(await render(`${ingress} ${trusting('10.42.7.0/24')}`), /trusted_proxy_ranges = \["10.42.7.0\/24"\]/);
+  assert.match(await render(`${ingress} ${trusting()}`), /trusted_proxy_ranges = \[\]/);
+});
 
 test('the chart installs, scales and restarts a cluster without losing a write', async () => {
   const writers: Writer[] = [];

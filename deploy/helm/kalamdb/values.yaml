@@ -33,14 +33,12 @@ volume:
 existingSecret: ""
 
 # Server settings by their full names, such as `logging.level: debug`. A change restarts the servers one at a time.
-settings:
-  # The addresses of the ingress controller. Without them, all clients share its rate limits. Narrow the range to fit
-  # your cluster: any pod in it can claim another client's address with X-Forwarded-For.
-  security.trusted_proxy_ranges: [10.0.0.0/8]
+settings: {}
 # Additional environment variables in the format of a container's `env`. Use them for secret settings.
 env: []
 
-# The chart creates an Ingress if `host` is set.
+# The chart creates an Ingress if `host` is set. It requires the addresses of the ingress controller in `settings`, such
+# as `security.trusted_proxy_ranges: [10.42.7.0/24]`, because all clients would otherwise have the controller's address.
 ingress:
   host: ""
   className: ""

@@ -1,4 +1,4 @@
-{{- /* Rejects values that cannot work, and upgrades that would make data unavailable. */}}
+{{- /* Rejects values that cannot work or are unsafe, and upgrades that would make data unavailable. */}}
 {{- $groups := int .Values.groups }}
 {{- if or (lt $groups 1) (gt $groups 20) }}
   {{- fail "groups must be between 1 and 20" }}
@@ -11,6 +11,15 @@
 {{- end }}
 {{- if and .Values.localUrl (or .Values.sharedClaim (not (regexMatch "^(s3|gs|az)://" .Values.localUrl))) }}
   {{- fail "localUrl must start with s3://, gs:// or az://, and cannot be combined with sharedClaim" }}
+{{- end }}
+{{- $settings := .Values.settings | default dict }}
+{{- if and .Values.ingress.host (not (hasKey $settings "security.trusted_proxy_ranges")) }}
+  {{- fail "ingress.host requires security.trusted_proxy_ranges in settings: list the ingress controller's addresses" }}
+{{- end }}
+{{- /* With --reuse-values, a release inherits this range from the defaults of chart 0.2.0. */}}
+{{- if contains "\"10.0.0.0/8\"" (toJson (get $settings "security.trusted_proxy_ranges")) }}
+  {{- fail (print "security.trusted_proxy_ranges contains 10.0.0.0/8, so any pod could forge a client's address: "
+    "list only the ingress controller's addresses, or set it to []") }}
 {{- end }}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace .Release.Name).data }}
   {{- if ne (int .replicas) (int $.Values.replicas) }}
