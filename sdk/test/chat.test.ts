@@ -24,6 +24,7 @@ import { cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
 import { runJob } from '../../tests/it/lib/jobs.js';
 import { test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
+import { blocks } from './lib/documents.js';
 import { startModel } from './lib/openai.js';
 import { createChat, password, signUp, visit } from './lib/team_chat.js';
 
@@ -149,8 +150,31 @@ test('the guide to threads leads from a migration to a project that can be relea
   await ada.shows('summary', 'Replies: 2');
 
   await ada.act('Lunch?', 'Delete');
-  await eventually(async () => assert.equal(await server.root().value('SELECT count(*) FROM team.messages'), '0'));
+  await ada.shows('article p', 'At noon', 'At three');
   assert.deepEqual(ada.errors, []);
+});
+
+test("the guide's threads keep the replies of others when their first message is deleted or erased", async (t) => {
+  const { server, clients } = await startUnlisted(t, 'ada', 'ben');
+  const [ada, ben] = clients;
+  const root = server.root();
+  await root.all(blocks('docs/guides/threads.md', 'sql'));
+  const room = await ada.call('team.create_room', { title: 'Lisbon' });
+  await root.ok(`INSERT INTO team.members (user_id, room, name) VALUES ('ben', ${room}, 'ben')`);
+  for (const body of ['deleted', 'erased']) {
+    const [{ id }] = await ada.sql`INSERT INTO team.messages (room, body) VALUES (${room}, ${body}) RETURNING id`;
+    await ben.sql`INSERT INTO team.messages (room, thread, body) VALUES (${room}, ${id}, 'reply')`;
+  }
+
+  await expect(ada, 1, "DELETE FROM team.messages WHERE body = 'deleted'");
+  await root.ok("DROP USER 'ada' IMMEDIATELY");
+  const reply = ['reply', null, false];
+  await eventually(async () =>
+    assert.deepEqual((await ben.query('SELECT body, thread, edited FROM team.messages')).results[0]!.rows, [
+      reply,
+      reply,
+    ]),
+  );
 });
 
 /** Starts a server on which users can run any SQL, and creates users with these names. */
