@@ -10,7 +10,8 @@
 
 #define MEMORY_BYTES ((size_t)64 << 20) /* size of the cache of entries that are already on disk */
 #define MESSAGE_BYTES ((size_t)16 << 20)
-#define RESULT_VERSION 2 /* version of struct raft_append_entries_result that libraft 0.22.1 sends */
+#define STAMPS_PER_MS 4096 /* more than the messages that a leader can send in that time */
+#define RESULT_VERSION 2   /* version of struct raft_append_entries_result that libraft 0.22.1 sends */
 /* Limits the uncommitted tail of the log. After a conflict libraft backs up one entry per round trip, so a long tail
  * would take a follower a long time to repair. */
 #define UNCOMMITTED_ENTRIES 64
@@ -158,6 +159,9 @@ static bool throttle_follower(struct kl__core *c, uint64_t member, struct raft_a
     return true;
 }
 
+/* Returns the stamp of the next message: its send time in a finer unit, raised above that of the previous message. */
+static int64_t next_stamp(const struct kl__core *c) { return KL_MAX(c->stamp + 1, c->now_ms * STAMPS_PER_MS); }
+
 /* Attaches the entries to an AppendEntries message, up to MESSAGE_BYTES, and sends it. */
 static void send_entries(struct kl__core *c, struct kl__message *m) {
     struct raft_append_entries *a = &m->raft.append_entries;
@@ -176,9 +180,9 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
         bytes += kl__entry_bytes(entries[a->n_entries]);
     }
 
-    /* The follower echoes the send time, from which kl__core_lease_ms derives the lease. */
+    /* The follower echoes the stamp, which confirms reads and extends the lease. */
     m->entries = entries;
-    m->clock_ms = c->now_ms;
+    m->stamp = c->stamp = next_stamp(c);
     c->ops->send(c->ctx, m);
     for (unsigned i = 0; i < n; i++) {
         kl__entry_unref(entries[i]);
@@ -219,7 +223,7 @@ static void send(struct kl__core *c, const struct raft_message *raft) {
         return;
     case RAFT_APPEND_ENTRIES_RESULT:
         /* A time from another term may be from another leader's clock, and must not extend this leader's lease. */
-        m.clock_ms = c->contact_term == raft->append_entries_result.term ? c->leader_clock_ms : 0;
+        m.stamp = c->contact_term == raft->append_entries_result.term ? c->leader_stamp : 0;
         m.raft.append_entries_result.capacity = c->is_full ? 0 : UINT16_MAX;
         break;
     case RAFT_REQUEST_VOTE_RESULT:
@@ -540,7 +544,7 @@ static enum kl_rc on_append_entries(struct kl__core *c, const struct kl__message
     }
 
     /* The response may extend the leader's lease, which on_request_vote honors for election_ms after contact_ms. */
-    c->leader_clock_ms = c->contact_term == a->term ? KL_MAX(c->leader_clock_ms, m->clock_ms) : m->clock_ms;
+    c->leader_stamp = c->contact_term == a->term ? KL_MAX(c->leader_stamp, m->stamp) : m->stamp;
     c->contact_term = a->term;
     c->contact_ms = c->now_ms;
 
@@ -579,7 +583,7 @@ static void record_response(struct kl__core *c, const struct kl__message *m) {
         *a = (struct kl__follower){.member = m->raft.server_id};
     }
     if (a) {
-        a->clock_ms = KL_MAX(a->clock_ms, m->clock_ms);
+        a->stamp = KL_MAX(a->stamp, m->stamp);
         a->is_full = m->raft.append_entries_result.capacity == 0;
         a->is_behind = m->raft.append_entries_result.last_log_index < c->raft.trail.offset;
     }
@@ -592,7 +596,7 @@ static bool has_lost_entries(struct kl__core *c, const struct kl__message *m, ui
     const struct kl__follower *a = find_follower(c, m->raft.server_id);
     /* A rejection from reject_stale_leader() carries only a term, and no log information. */
     bool describes_log = r->rejected != 0 && r->rejected != UINT64_MAX;
-    return describes_log && r->last_log_index < match && a && m->clock_ms > a->match_ms;
+    return describes_log && r->last_log_index < match && a && m->stamp > a->match_stamp;
 }
 
 /* Passes an AppendEntries response to libraft, unless it is a rejection that contradicts the follower's match index. */
@@ -616,10 +620,10 @@ static enum kl_rc on_append_result(struct kl__core *c, const struct kl__message 
 
     KL_TRY(receive(c, &m->raft, NULL, 0, err));
 
-    /* has_lost_entries needs this time to distinguish a shrunken log from a delayed rejection. */
+    /* has_lost_entries needs this stamp to distinguish a shrunken log from a delayed rejection. */
     struct kl__follower *a = find_follower(c, m->raft.server_id);
     if (a && kl__core_match(c, m->raft.server_id) > match) {
-        a->match_ms = c->now_ms;
+        a->match_stamp = c->stamp;
     }
     return KL_OK;
 }
@@ -712,44 +716,55 @@ uint64_t kl__core_match(const struct kl__core *c, uint64_t member) {
     return raft_match_index(&c->raft, member, &match) == 0 ? match : 0;
 }
 
-/* Returns the send time of the newest message that a member has acknowledged in this term, or 0. For the leader itself,
- * that is the current time. */
-static int64_t ack_ms_of(const struct kl__core *c, uint64_t member) {
+/* Returns the stamp of the newest message that a member has acknowledged in this term, or 0. The leader itself would
+ * acknowledge the next one. */
+static int64_t stamp_of(const struct kl__core *c, uint64_t member) {
     for (size_t i = 0; i < c->n_followers; i++) {
         if (c->followers[i].member == member) {
-            return c->followers[i].clock_ms;
+            return c->followers[i].stamp;
         }
     }
-    return member == c->raft.id ? c->now_ms : 0;
+    return member == c->raft.id ? next_stamp(c) : 0;
 }
 
-int64_t kl__core_quorum_ack_ms(const struct kl__core *c) {
+int64_t kl__core_last_stamp(const struct kl__core *c) { return c->stamp; }
+
+int64_t kl__core_quorum_stamp(const struct kl__core *c) {
     if (!kl__core_leader_term(c)) {
         return 0;
     }
 
-    /* Sort the voters' acknowledgment times, newest first. */
-    int64_t clocks[KL__MAX_MEMBERS] = {0};
+    /* Sort the voters' stamps, newest first. */
+    int64_t stamps[KL__MAX_MEMBERS] = {0};
     unsigned voters = 0;
     for (unsigned i = 0; i < c->raft.configuration.n; i++) {
         const struct raft_server *s = &c->raft.configuration.servers[i];
         if (s->role != RAFT_VOTER) {
             continue;
         }
-        int64_t clock = ack_ms_of(c, s->id);
+        int64_t stamp = stamp_of(c, s->id);
         unsigned at = voters++;
-        for (; at > 0 && clocks[at - 1] < clock; at--) {
-            clocks[at] = clocks[at - 1];
+        for (; at > 0 && stamps[at - 1] < stamp; at--) {
+            stamps[at] = stamps[at - 1];
         }
-        clocks[at] = clock;
+        stamps[at] = stamp;
     }
 
     /* The voters up to this position are a majority, and each has acknowledged a message at least this new. */
-    return clocks[voters / 2];
+    return stamps[voters / 2];
+}
+
+bool kl__core_is_sole_voter(const struct kl__core *c) {
+    for (unsigned i = 0; i < c->raft.configuration.n; i++) {
+        if (c->raft.configuration.servers[i].role == RAFT_VOTER && c->raft.configuration.servers[i].id != c->raft.id) {
+            return false;
+        }
+    }
+    return true;
 }
 
 int64_t kl__core_lease_ms(const struct kl__core *c) {
-    int64_t ack_ms = kl__core_quorum_ack_ms(c);
+    int64_t ack_ms = kl__core_quorum_stamp(c) / STAMPS_PER_MS;
     if (ack_ms == 0 || (c->transfer_term == c->term && !kl_fault("core.lease_hand_over"))) {
         return 0;
     }

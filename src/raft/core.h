@@ -26,9 +26,9 @@ struct kl__core;
 struct kl__message {
     struct raft_message raft;
     struct kl__entry *const *entries; /* array of append_entries.n_entries entries; the caller holds the references */
-    /* In RAFT_APPEND_ENTRIES, the leader's clock. In RAFT_APPEND_ENTRIES_RESULT, the latest leader clock that the
-     * follower has received in that term. It is transmitted for both, and is 0 in other messages. */
-    int64_t clock_ms;
+    /* In RAFT_APPEND_ENTRIES, a number that grows with each message and with the leader's clock. In
+     * RAFT_APPEND_ENTRIES_RESULT, the highest one that the follower has received in that term. Otherwise 0. */
+    int64_t stamp;
     /* The leader's actual commit index. Set only in the empty AppendEntries message that the transport delivers as a
      * heartbeat while a large one is still arriving, because leader_commit is capped at the previous index there. */
     uint64_t commit_index;
@@ -130,11 +130,15 @@ uint64_t kl__core_leader_term(const struct kl__core *c);
 /* Returns the time at which the leader lease expires. Until then no other member can commit, so the locally applied
  * state is the newest. Returns 0 if there is no lease, and always if kl__core_leader_term() is 0. */
 int64_t kl__core_lease_ms(const struct kl__core *c);
-/* Returns the send time of the newest message that a quorum has acknowledged. A read that arrived before that time is
- * linearizable if it sees everything that was committed when it arrived. Unlike the lease, this does not rely on clock
- * rates. */
-int64_t kl__core_quorum_ack_ms(const struct kl__core *c);
-/* Sends a heartbeat to all members immediately. This advances kl__core_quorum_ack_ms() and propagates the commit
+/* Returns the stamp of the newest message that this member has sent. */
+int64_t kl__core_last_stamp(const struct kl__core *c);
+/* Returns the stamp of the newest message that a quorum has acknowledged. A read that arrived before that message was
+ * sent is linearizable if it sees everything that was committed when it arrived. Unlike the lease, this needs no
+ * clock. */
+int64_t kl__core_quorum_stamp(const struct kl__core *c);
+/* Returns true if no other member can vote, and therefore none can be elected. */
+bool kl__core_is_sole_voter(const struct kl__core *c);
+/* Sends a heartbeat to all members immediately. This advances kl__core_quorum_stamp() and propagates the commit
  * index. */
 void kl__core_send_heartbeats(struct kl__core *c, int64_t now_ms);
 

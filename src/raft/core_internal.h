@@ -14,10 +14,10 @@ struct kl__unsynced {
 /* The leader's view of one follower, based on its responses in the current term. */
 struct kl__follower {
     uint64_t member;
-    int64_t clock_ms;      /* send time of the newest message that the member has acknowledged in this term */
+    int64_t stamp;         /* stamp of the newest message that the member has acknowledged in this term */
     bool is_full;          /* the member's latest response reported a full disk */
     int64_t empty_sent_ms; /* when the member was last sent a heartbeat instead of entries */
-    int64_t match_ms;      /* when the member's match index last increased */
+    int64_t match_stamp;   /* the leader's last stamp when the member's match index last increased */
     bool is_behind;        /* the member's log ends before the leader's log begins, according to its latest response */
 };
 
@@ -48,7 +48,8 @@ struct kl__core {
     size_t n_unsynced, unsynced_cap;
 
     uint64_t contact_term; /* term of the latest AppendEntries message received */
-    int64_t leader_clock_ms, contact_ms;
+    int64_t leader_stamp, contact_ms;
+    int64_t stamp; /* of the latest AppendEntries message sent */
 
     /* On the leader: its term, and the index that kl__core_committed() must return before the leader serves requests.
      * That is the no-op entry of its term, or the last entry committed before its election. */

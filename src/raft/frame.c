@@ -3,12 +3,12 @@
  *     frame                  body length u32 | type u8 | flags u8, 0 | group u16, 0 | body
  *     ping                   sender's monotonic clock in microseconds, i64
  *     pong                   the value from the ping | wall-clock time in microseconds, i64
- *     part                   leader's clock i64 | bytes
+ *     part                   leader's stamp i64 | bytes
  *
- *     AppendEntries          clock i64 | version u8 | term u64 | previous index u64 | previous term u64 |
+ *     AppendEntries          stamp i64 | version u8 | term u64 | previous index u64 | previous term u64 |
  *                            commit index u64 | n u16 | n times: kind u8, term u64, length u32 |
  *                            entry payloads, at most 256 KB
- *     AppendEntries result   clock i64 | version u8 | term u64 | rejected u64 | last index u64 | features u16 |
+ *     AppendEntries result   stamp i64 | version u8 | term u64 | rejected u64 | last index u64 | features u16 |
  *                            capacity u16
  *     RequestVote            version u8 | term u64 | candidate u64 | last index u64 | last term u64 | disrupt u8 |
  *                            pre-vote u8
@@ -63,7 +63,7 @@ enum kl_rc kl__frame_next(struct kl_slice *in, struct kl__frame *ret, struct kl_
 static void put_append(struct kl_buf *b, const struct kl__message *m) {
     const struct raft_append_entries *a = &m->raft.append_entries;
     KL_ASSERT(a->n_entries <= KL__MESSAGE_ENTRIES);
-    kl_buf_le64(b, (uint64_t)m->clock_ms);
+    kl_buf_le64(b, (uint64_t)m->stamp);
     kl_buf_u8(b, a->version);
     kl_buf_le64(b, a->term);
     kl_buf_le64(b, a->prev_log_index);
@@ -81,7 +81,7 @@ static void put_append(struct kl_buf *b, const struct kl__message *m) {
 
 static void put_append_result(struct kl_buf *b, const struct kl__message *m) {
     const struct raft_append_entries_result *a = &m->raft.append_entries_result;
-    kl_buf_le64(b, (uint64_t)m->clock_ms);
+    kl_buf_le64(b, (uint64_t)m->stamp);
     kl_buf_u8(b, a->version);
     kl_buf_le64(b, a->term);
     kl_buf_le64(b, a->rejected);
@@ -173,7 +173,7 @@ static void read_heads(struct kl__arrival *a, struct kl_reader *r) {
 
 static void read_append(struct kl__arrival *a, struct kl_reader *r) {
     struct raft_append_entries *m = &a->message.raft.append_entries;
-    a->message.clock_ms = (int64_t)kl_read_le64(r);
+    a->message.stamp = (int64_t)kl_read_le64(r);
     m->version = kl_read_u8(r);
     m->term = kl_read_le64(r);
     m->prev_log_index = kl_read_le64(r);
@@ -184,7 +184,7 @@ static void read_append(struct kl__arrival *a, struct kl_reader *r) {
 
 static void read_append_result(struct kl__message *m, struct kl_reader *r) {
     struct raft_append_entries_result *a = &m->raft.append_entries_result;
-    m->clock_ms = (int64_t)kl_read_le64(r);
+    m->stamp = (int64_t)kl_read_le64(r);
     a->version = kl_read_u8(r);
     a->term = kl_read_le64(r);
     a->rejected = kl_read_le64(r);
@@ -292,7 +292,7 @@ enum kl_rc kl__arrival_begin(struct kl__arrival *a, const struct kl__frame *f, s
 enum kl_rc kl__arrival_part(struct kl__arrival *a, struct kl_slice body, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, body);
-    a->message.clock_ms = (int64_t)kl_read_le64(&r);
+    a->message.stamp = (int64_t)kl_read_le64(&r);
     if (r.failed || a->wanted == 0) {
         return kl_fail(
             err, KL_E_INVALID_INPUT, "the peer sent a continuation frame that is malformed or belongs to no message");

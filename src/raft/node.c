@@ -245,9 +245,10 @@ static bool peer_has_other_timeout(const struct kl_raft *c) {
 }
 
 /* Returns the end of the leader's lease, or 0 if it has none. A peer with a shorter election timeout could vote before
- * that end, so reads ask a quorum while the timeouts differ. */
+ * that end, so reads ask a quorum while the timeouts differ. The only voter needs no clock to rely on its lease. */
 static int64_t lease_end_ms(const struct kl_raft *c) {
-    return c->config.no_lease || peer_has_other_timeout(c) ? 0 : kl__core_lease_ms(c->core);
+    bool uses_lease = !c->config.no_lease || kl__core_is_sole_voter(c->core);
+    return !uses_lease || peer_has_other_timeout(c) ? 0 : kl__core_lease_ms(c->core);
 }
 
 /* Advances the waiting read barriers. Returns true if it must be called again in a millisecond. */
@@ -263,7 +264,8 @@ static bool advance_reads(struct kl_raft *c, const struct kl__core_state *s, uin
         v.is_leader = kl__core_leader_term(c->core) != 0;
         v.leader = s->leader == c->identity.id ? 0 : s->leader;
         v.lease_ms = lease_end_ms(c);
-        v.quorum_ack_ms = kl__core_quorum_ack_ms(c->core);
+        v.last_stamp = kl__core_last_stamp(c->core);
+        v.quorum_stamp = kl__core_quorum_stamp(c->core);
         v.is_full = c->disk.space == KL_SPACE_NONE && !v.is_leader;
     }
     return kl__reads_pending(&c->reads) && kl__reads_advance(&c->reads, &v);

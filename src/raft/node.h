@@ -43,8 +43,8 @@ struct kl__reads_view {
     int64_t now_ms;
     /* True if this node is the leader and has delivered all entries of earlier terms to the writer thread. */
     bool is_leader;
-    uint64_t leader;                 /* Raft id of the leader if that is another node; otherwise 0 */
-    int64_t lease_ms, quorum_ack_ms; /* results of kl__core_lease_ms and kl__core_quorum_ack_ms */
+    uint64_t leader;                            /* Raft id of the leader if that is another node; otherwise 0 */
+    int64_t lease_ms, last_stamp, quorum_stamp; /* results of the functions of core.h with these names */
     uint64_t commit_index, applied;
     bool is_full; /* the disk is full, so a read that needs unapplied entries fails immediately */
 };
@@ -55,8 +55,9 @@ struct kl__reads {
     /* id of the latest read index request, highest request id that has received a response, and Raft id of the leader
      * that the latest request was sent to */
     uint64_t ticket, acked_ticket, leader;
-    int64_t requested_ms, round_ms;
-    int64_t timeout_ms; /* time after which a waiting read fails */
+    int64_t requested_ms;
+    int64_t round_ms, round_stamp; /* start of the latest heartbeat round, and a lower bound of its stamps */
+    int64_t timeout_ms;            /* time after which a waiting read fails */
     struct kl_histogram took_ns;
     _Atomic int64_t caught_up_ms; /* arrival time of the newest successful read; 0 if there was none */
     const struct kl__reads_ops *ops;

@@ -206,8 +206,9 @@ void kl__peers_on_removed(struct kl_raft *c, uint64_t from) {
  * with a valid lease can be sure that the peer is not a member. */
 static bool is_removed(const struct kl_raft *c, size_t i) {
     uint16_t node = c->peers.all[i].node;
+    bool has_lease = c->core != NULL && kl__now_ms() < kl__core_lease_ms(c->core);
     return c->peers.seen[i].id == kl__peers_committed(c, node, true) ||
-           (c->peers.seen[i].incarnation.number && kl_raft_has_lease(c) && !kl__peers_may_join(c, node));
+           (c->peers.seen[i].incarnation.number && has_lease && !kl__peers_may_join(c, node));
 }
 
 /* Sends the addresses of all reachable nodes to each peer, or a removal notice to a peer that was removed. */

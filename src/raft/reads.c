@@ -1,7 +1,7 @@
 /* Read barriers (Raft's ReadIndex), which let a read on any node see everything that was committed before it arrived.
  *
  * The read index is the leader's commit index, once the leader has confirmed that it is still the leader. It confirms
- * this with its lease, or when a quorum acknowledges a message that was sent after the read arrived. A follower
+ * this when a quorum acknowledges a message that was sent after the read arrived, or with its lease. A follower
  * requests the read index from the leader, with one request for all waiting reads, and then waits until it has applied
  * that index.
  *
@@ -18,6 +18,7 @@ struct kl__read {
     int64_t arrived_ms, arrived_ns;
     uint64_t ticket; /* id of the read index request that covers this read; 0 if none was sent yet */
     uint64_t index;  /* read index; 0 while unknown */
+    int64_t stamp;   /* on the leader: messages with at least this stamp were sent after the read arrived; or 0 */
     uint64_t from;   /* Raft id of the requesting follower; 0 for a local read */
     struct kl_loop *loop;
     struct kl_task *then; /* task to post on completion; NULL for a remote or internal read */
@@ -110,25 +111,28 @@ static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__
 }
 
 /* On the leader, assigns the read index if leadership is confirmed, and otherwise starts a heartbeat round. Returns
- * true if the round must wait for the next millisecond, because messages with the read's timestamp may have been sent
- * before it arrived. */
+ * true if the round must wait for the previous one, which it does for at most a millisecond. */
 static bool confirm_leadership(struct kl__reads *r, struct kl__read *read, const struct kl__reads_view *v) {
+    if (read->stamp == 0) {
+        read->stamp = v->last_stamp + 1;
+    }
+
     /* Either condition proves that no later leader had committed anything when the read arrived. */
-    bool has_lease = v->now_ms < v->lease_ms;
-    bool is_confirmed = read->arrived_ms < v->quorum_ack_ms;
-    if (has_lease || is_confirmed) {
+    if (v->now_ms < v->lease_ms || v->quorum_stamp >= read->stamp) {
         read->index = v->commit_index;
         return false;
     }
-    if (read->arrived_ms == v->now_ms) {
-        return true;
-    }
 
     /* One round serves all reads that arrived before it. */
-    if (r->round_ms <= read->arrived_ms) {
-        r->round_ms = v->now_ms;
-        r->ops->send_heartbeats(r->ctx);
+    if (r->round_stamp >= read->stamp) {
+        return false;
     }
+    if (v->quorum_stamp < r->round_stamp && r->round_ms == v->now_ms) {
+        return true;
+    }
+    r->round_ms = v->now_ms;
+    r->round_stamp = v->last_stamp + 1;
+    r->ops->send_heartbeats(r->ctx);
     return false;
 }
 

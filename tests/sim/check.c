@@ -104,7 +104,7 @@ void sim_check_reads(struct sim *s) {
                 "member %u serves reads at index %" PRIu64 ", but %" PRIu64 " is acknowledged", i, n->applied,
                 s->acknowledged);
         }
-        if (n->read.term == leader_term && kl__core_quorum_ack_ms(n->core) > n->read.arrived_ms) {
+        if (n->read.term == leader_term && kl__core_quorum_stamp(n->core) > n->read.last_stamp) {
             if (n->read.sees < n->read.must_see) {
                 sim_report_violation(s, "round",
                     "member %u has %" PRIu64 " committed, confirmed by a majority, and %" PRIu64 " is acknowledged", i,

@@ -60,8 +60,9 @@ void sim_readers_advance(struct sim *s, unsigned node) {
     kl__reads_advance(&n->reads, &(struct kl__reads_view){.now_ms = sim_clock_ms(s, n),
                                      .is_leader = kl__core_leader_term(n->core) != 0,
                                      .leader = state.leader == SIM_FIRST_ID + node ? 0 : state.leader,
-                                     .lease_ms = kl__core_lease_ms(n->core),
-                                     .quorum_ack_ms = kl__core_quorum_ack_ms(n->core),
+                                     .lease_ms = node % 2 == 0 ? kl__core_lease_ms(n->core) : 0,
+                                     .last_stamp = kl__core_last_stamp(n->core),
+                                     .quorum_stamp = kl__core_quorum_stamp(n->core),
                                      .commit_index = state.commit_index,
                                      .applied = n->applied});
 }

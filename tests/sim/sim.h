@@ -59,8 +59,8 @@ struct sim_disk {
 };
 
 struct sim_read {
-    uint64_t term; /* leader's term when the read arrived; 0 if no read is pending */
-    int64_t arrived_ms;
+    uint64_t term;      /* leader's term when the read arrived; 0 if no read is pending */
+    int64_t last_stamp; /* of the leader's messages before the read arrived */
     /* `sees` is the commit index when the read arrived, and `must_see` is the highest index acknowledged by then. If a
      * quorum confirms the leader afterward, `sees` must be at least `must_see`. */
     uint64_t sees, must_see;

@@ -467,7 +467,7 @@ static void run_client(struct sim *s) {
     }
     if (n->read.term != kl__core_leader_term(n->core)) {
         kl__core_state(n->core, &state);
-        n->read = (struct sim_read){state.term, sim_clock_ms(s, n), state.commit_index, s->acknowledged};
+        n->read = (struct sim_read){state.term, kl__core_last_stamp(n->core), state.commit_index, s->acknowledged};
         if (s->instant_heartbeats) {
             kl__core_send_heartbeats(n->core, sim_clock_ms(s, n));
         }

@@ -79,7 +79,6 @@ describe('files in a cluster', { concurrency: false }, () => {
   before(async () => {
     nodes = await startCluster({
       config: {
-        'cluster.lease_reads': false, // repairs must not depend on the leader's lease
         'storage.cold_cache_bytes': 0,
         'storage.resident_bytes': 0,
         'storage.credentials_secret': 'fedcba9876543210'.repeat(4),

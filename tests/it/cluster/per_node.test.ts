@@ -46,7 +46,7 @@ const everywhere = (sql: string, rows: unknown[][]) =>
 
 describe('each node of a cluster', { concurrency: false }, () => {
   before(async () => {
-    const config = { 'cluster.lease_reads': false, 'cluster.replication_timeout_ms': 2000 };
+    const config = { 'cluster.replication_timeout_ms': 2000 };
     nodes = await startCluster({ config: { ...config, 'cluster.election_timeout_ms': 1500 } }, undefined, links);
     const leader = await findLeader(nodes);
     await leader.root().all("CREATE NAMESPACE e; CREATE TABLE e.t (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
@@ -187,7 +187,7 @@ describe('each node of a cluster', { concurrency: false }, () => {
     await client.disconnect();
   });
 
-  test('without lease_reads, stops serving reads as soon as it is an isolated leader', async () => {
+  test('stops serving reads as soon as it is an isolated leader', async () => {
     const { leader } = await roles();
     links.isolate(idOf(leader));
     assert.equal((await post(at(leader), { sql: 'SELECT id FROM e.t' })).status, 503);

@@ -70,7 +70,8 @@ async function create(table: string, options = 'TTL_SECONDS = 600'): Promise<voi
 
 describe('STREAM tables in a cluster', { concurrency: false }, () => {
   before(async () => {
-    nodes = await startCluster({ config: { 'cluster.election_timeout_ms': 1000 } }, undefined, links);
+    const config = { 'cluster.election_timeout_ms': 1000, 'cluster.lease_reads': true };
+    nodes = await startCluster({ config }, undefined, links);
     const leader = await findLeader(nodes);
     await leader.root().ok('CREATE NAMESPACE s');
     ann = await leader.createUser('ann');

@@ -191,7 +191,7 @@ describe('groups of one node', { concurrency: false }, () => {
 });
 
 test('the feed continues after both leaders are killed', { tier: 'slow' }, async () => {
-  const cluster = await startGroups([3, 3], { 'cluster.lease_reads': false });
+  const cluster = await startGroups([3, 3]);
   const [writers, readers] = cluster.groups;
   await writers[0].root().all(`${SCHEMA}; INSERT INTO a.s VALUES (1, 'before')`);
   for (const nodes of cluster.groups) {

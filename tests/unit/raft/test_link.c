@@ -119,7 +119,7 @@ static void assert_round_trip(const struct kl__message *m) {
     assert_int_equal(kl__arrival_begin(&a, &f, &err), KL_OK);
     assert_int_equal(a.wanted, 0);
     assert_int_equal(a.message.raft.type, m->raft.type);
-    assert_int_equal(a.message.clock_ms, m->clock_ms);
+    assert_int_equal(a.message.stamp, m->stamp);
     kl__message_encode(&again, &a.message);
     assert_int_equal(again.len, head);
     assert_memory_equal(again.data, body.data, head);
@@ -136,11 +136,11 @@ static void assert_round_trip(const struct kl__message *m) {
 /* Checks that each type of Raft message round-trips with all its fields. */
 static void every_message_keeps_all_its_fields(void **state) {
     struct kl__entry *entries[] = {make_entry(8, 3, 10), make_entry(9, 4, 0), make_entry(10, 4, 1000)};
-    struct kl__message append = {.clock_ms = -5, .entries = entries, .raft = {.type = RAFT_APPEND_ENTRIES}};
+    struct kl__message append = {.stamp = -5, .entries = entries, .raft = {.type = RAFT_APPEND_ENTRIES}};
     append.raft.append_entries = (struct raft_append_entries){
         .version = 1, .term = 4, .prev_log_index = 7, .prev_log_term = 3, .leader_commit = 6, .n_entries = 3};
     assert_round_trip(&append);
-    struct kl__message appended = {.clock_ms = 77, .raft = {.type = RAFT_APPEND_ENTRIES_RESULT}};
+    struct kl__message appended = {.stamp = 77, .raft = {.type = RAFT_APPEND_ENTRIES_RESULT}};
     appended.raft.append_entries_result = (struct raft_append_entries_result){
         .version = 1, .term = 4, .rejected = 9, .last_log_index = 8, .features = 3, .capacity = 500};
     assert_round_trip(&appended);
