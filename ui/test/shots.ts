@@ -13,7 +13,7 @@ import { logIn, open, startServer, stopAll } from './lib/ui.js';
 const out = resolve('build/ui-shots');
 mkdirSync(out, { recursive: true });
 const isChosen = (name: string) => process.argv.length < 3 || process.argv.slice(2).some((one) => name.startsWith(one));
-const server = await startServer({ config: { 'logging.slow_statement_ms': 100 } });
+const server = await startServer({ config: { 'logging.slow_statement_ms': 100, 'auth.allow_local_setup': true } });
 
 async function shoot(page: Page, name: string, each?: Scene['each']): Promise<void> {
   for (const colorScheme of ['light', 'dark'] as const) {

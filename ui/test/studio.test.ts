@@ -6,6 +6,7 @@ import { test } from '../../tests/it/lib/test.js';
 import { loadSampleData } from './lib/sample.js';
 import { assertAccessible, logIn, open, startServer } from './lib/ui.js';
 
+const localSetup = { config: { 'auth.allow_local_setup': true } };
 const editor = (page: Page) => page.getByRole('textbox', { name: 'SQL' });
 const cell = (page: Page, text: string) => page.getByRole('gridcell', { name: text, exact: true });
 /** Returns true if the element is highlighted as recently changed. */
@@ -28,7 +29,7 @@ async function write(page: Page, sql: string): Promise<void> {
 }
 
 test('with the mouse: setup, first table, and a live result that highlights a new row', async () => {
-  const server = await startServer();
+  const server = await startServer(localSetup);
   const { page, check } = await open(server, { address: 'sql', permissions: ['clipboard-write'] });
   await page.getByLabel('Username').fill('alice');
   await page.getByLabel('Password', { exact: true }).fill('Long-Enough-7!');
@@ -66,7 +67,7 @@ test('with the mouse: setup, first table, and a live result that highlights a ne
 });
 
 test('with only the keyboard: setup, first table and a live result', { tier: 'long' }, async () => {
-  const server = await startServer();
+  const server = await startServer(localSetup);
   const { page, check } = await open(server, { address: 'sql' });
   const { keyboard } = page;
   await page.getByLabel('Username').waitFor();

@@ -416,14 +416,14 @@ static const char *proof_of_root(struct kl_net__request *r) {
     return kl_login_code_use(r->loop->net->codes, bearer(r), kl_clock_mono_ns()) ? "with a one-time code" : NULL;
 }
 
-/* Returns the reason why the configuration forbids a setup request from this client's address, or NULL. */
+/* Returns the reason why the configuration forbids a setup without credentials from this client, or NULL. */
 static const char *check_setup_client(const struct kl_net__request *r) {
     if (r->loop->net->options.allow_remote_setup) {
         return NULL;
     }
     if (!r->loop->net->options.allow_local_setup) {
-        return "setup over HTTP is disabled; run kalam on the server's machine, and create an administrator with "
-               "CREATE USER name WITH PASSWORD '...' ROLE dba";
+        return "setup without root's token or a one-time code is disabled; run kalam on the server's machine, and "
+               "create an administrator with CREATE USER name WITH PASSWORD '...' ROLE dba";
     }
     return r->local ? NULL : "setup is only allowed from the server's machine";
 }
@@ -434,13 +434,13 @@ void kl_net__auth_setup(struct kl_net__request *r) {
     if (!kl_net__admit_login(r)) {
         return;
     }
-    const char *problem = check_setup_client(r);
-    if (problem != NULL) {
-        kl_net__respond_error(r, 403, "forbidden", problem);
-        return;
-    }
     if (!is_same_origin(r)) {
         kl_net__respond_error(r, 403, "forbidden", "setup is not allowed from a page of another origin");
+        return;
+    }
+    const char *proof = proof_of_root(r), *problem = proof == NULL ? check_setup_client(r) : NULL;
+    if (problem != NULL) {
+        kl_net__respond_error(r, 403, "forbidden", problem);
         return;
     }
     enum kl_rc rc = kl_net__read_json(r, BODY_MAX, kl_msg_shape_setup_request(), &m, &err);
@@ -452,7 +452,7 @@ void kl_net__auth_setup(struct kl_net__request *r) {
         .user = m.user,
         .password = m.password,
         .root_password = m.root_password,
-        .proof = proof_of_root(r),
+        .proof = proof,
         .email = m.email};
     kl_net__submit_auth(r, &kl_net__auth(r)->op);
 }
@@ -553,8 +553,7 @@ void kl_net__auth_status(struct kl_net__request *r) {
                      .container_command = command != NULL ? kl_slice_str(command) : KL_SLICE_NONE,
                      .providers = n > 0 ? providers : NULL,
                      .n_providers = n,
-                     .message = needed ? KL_S("No administrator has a password yet. Set the first one with POST "
-                                              "/v1/api/auth/setup, or run kalam on the "
+                     .message = needed ? KL_S("No administrator has a password yet. Run kalam or kalam ui on the "
                                               "server's machine, which needs no password.")
                                        : KL_S("Server is set up.")});
     kl_net__respond_json(r, 200);

@@ -9,7 +9,11 @@ const NGINX = 'HTTP/1.0\r\nHost: 127.0.0.1';
 const DIRECT = 'HTTP/1.1\r\nHost: 127.0.0.1:8080';
 
 test('the visitors of a recognized proxy are not local, and the proxy is reported', async (t) => {
-  const config = { 'auth.allow_anonymous': true, 'rate_limit.max_signups_per_ip_per_hour': 1 };
+  const config = {
+    'auth.allow_local_setup': true,
+    'auth.allow_anonymous': true,
+    'rate_limit.max_signups_per_ip_per_hour': 1,
+  };
   const server = await Server.start({ config });
   t.after(() => server.stop());
   async function status(head: string): Promise<number> {

@@ -28,18 +28,22 @@ test('needs_setup follows the accounts of administrators, also across a restart'
   assert.equal(await needsSetup(), false);
 });
 
-test('with auth.allow_local_setup disabled, a local client cannot set the password of root', async (t) => {
-  const server = await Server.start({ config: { 'auth.root_password': '', 'auth.allow_local_setup': false } });
+test('by default, a local client needs the local token to set the password of root', async (t) => {
+  const server = await Server.start({ config: { 'auth.root_password': '' } });
   t.after(() => server.stop());
+  const body = { user: 'eve', password: 'Long-Enough-7!', root_password: 'Long-Enough-7!' };
   const response = await fetch(`${server.url}/v1/api/auth/setup`, {
     method: 'POST',
     headers: { 'content-type': 'application/json' },
-    body: JSON.stringify({ user: 'eve', password: 'Long-Enough-7!', root_password: 'Long-Enough-7!' }),
+    body: JSON.stringify(body),
   });
   assert.equal(response.status, 403);
-  assert.match(await response.text(), /setup over HTTP is disabled; run kalam/);
+  assert.match(await response.text(), /one-time code is disabled; run kalam/);
   assert.equal(await isForbidden(server), true);
   await assert.rejects(server.login('root', 'Long-Enough-7!'), /401/);
+
+  assert.equal((await server.root().post('/v1/api/auth/setup', body)).status, 200);
+  await server.login('root', 'Long-Enough-7!');
 });
 
 for (const [sql, credential] of [
@@ -47,7 +51,7 @@ for (const [sql, credential] of [
   ['CREATE TABLE notes (body TEXT)', 'code'],
 ]) {
   test(`after ${sql.split(' ', 2).join(' ')}, setup needs credentials, such as root's ${credential}`, async (t) => {
-    const server = await Server.start({ config: { 'auth.root_password': '' } });
+    const server = await Server.start({ config: { 'auth.root_password': '', 'auth.allow_local_setup': true } });
     t.after(() => server.stop());
     const post = (path: string, token?: string) =>
       fetch(`${server.url}/v1/api/auth/${path}`, {

@@ -762,7 +762,7 @@ describe('auth routes', () => {
     await (await server.login('ada', 'Another-Long-8!')).ok('SELECT 1');
   });
   test('setup rejects cross-origin requests', async () => {
-    const s = await Server.start();
+    const s = await Server.start({ config: { 'auth.allow_local_setup': true } });
     const host = s.url.slice('http://'.length);
     const fromOrigin = (origin: string, to = host) =>
       new Promise<number>((done, fail) => {
@@ -788,7 +788,7 @@ describe('auth routes', () => {
     }
   });
   test('setup succeeds only once', async () => {
-    const s = await Server.start();
+    const s = await Server.start({ config: { 'auth.allow_local_setup': true } });
     const at = async (path: string, body?: unknown) => {
       const reply = await fetch(
         `${s.url}/v1/api/auth/${path}`,
