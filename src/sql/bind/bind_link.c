@@ -13,6 +13,7 @@
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/scope.h"
+#include "sql/bind/user_joins.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/key.h"
 #include "sql/expr/seq.h"
@@ -469,6 +470,7 @@ void kl_planner__init(struct kl_planner *p, struct kl_binder *b, struct kl_err *
 }
 
 enum kl_rc kl_planner__finish(struct kl_planner *p, const struct kl_query_block *q, kl_sql__planned_fn *then) {
+    KL_TRY(kl_planner__check_user_joins(p, q));
     KL_TRY(kl_sql__lay_out_plan(p, q));
     p->top->plan->uses = kl_policy_add_uses(p->uses, p->policy_uses);
     KL_TRY(kl_planner__charge(p, 0));
