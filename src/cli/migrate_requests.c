@@ -11,6 +11,7 @@
 #define REQUESTS                                                                                                       \
     "SELECT id, kind, namespace_id, name, sql, repeats, description FROM pg_catalog.kalam_allowed_requests()"
 enum { ID, KIND, NAMESPACE, NAME, SQL, REPEATS, DESCRIPTION };
+enum { FINDING, ROUTINE, TEXT }; /* an element of a description's "routines" */
 
 #define SQL_SHOWN_BYTES 200
 
@@ -77,6 +78,37 @@ static bool accepts_values(const char *now, const char *old) {
     return became_text ? strcmp(now + len, old + len) == 0 : strcmp(now, old) == 0;
 }
 
+/* Returns true if `list` has the finding of this kind with the routine and the text of `like`. */
+static bool has_finding(const json_t *list, const char *kind, const json_t *like) {
+    for (size_t i = 0; i < json_array_size(list); i++) {
+        const json_t *finding = json_array_get(list, i);
+        if (strcmp(field(finding, FINDING), kind) == 0 && strcmp(field(finding, ROUTINE), field(like, ROUTINE)) == 0 &&
+            strcmp(field(finding, TEXT), field(like, TEXT)) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns how a function or trigger that the request reaches has been broken, or NULL. The caller frees it. */
+static char *compare_routines(const json_t *before, const json_t *after) {
+    const json_t *old = json_object_get(before, "routines"), *finding;
+    size_t i;
+    json_array_foreach(json_object_get(after, "routines"), i, finding) {
+        const char *kind = field(finding, FINDING);
+        if (has_finding(old, kind, finding)) {
+            continue;
+        }
+        if (strcmp(kind, "error") == 0) {
+            return kl_xprintf("in %s: %s", field(finding, ROUTINE), field(finding, TEXT));
+        }
+        if (strcmp(kind, "hidden") == 0 && has_finding(old, "variable", finding)) {
+            return kl_xprintf("in %s: a column hides the variable %s", field(finding, ROUTINE), field(finding, TEXT));
+        }
+    }
+    return NULL;
+}
+
 /* Returns the reason why a request that worked is broken now, or NULL if it is not. The caller frees it. */
 static char *compare_descriptions(const char *old_text, const char *new_text) {
     if (strcmp(old_text, new_text) == 0) {
@@ -99,7 +131,8 @@ static char *compare_descriptions(const char *old_text, const char *new_text) {
             return kl_xprintf("it inserts no value for %s, which is NOT NULL and has no default", field(omitted, i));
         }
     }
-    return compare_columns(before, after);
+    char *reason = compare_columns(before, after);
+    return reason != NULL ? reason : compare_routines(before, after);
 }
 
 /* ---- queries ---- */

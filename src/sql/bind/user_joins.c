@@ -47,6 +47,7 @@ static void link_all(struct check *c, kl_relation_set set, unsigned node) {
 
 static unsigned kinds_of(const struct check *c, const struct kl_expr *e);
 
+/* Returns the kind of a column of a table. A key is part of the primary key or of a foreign key. */
 static unsigned kinds_of_column(const struct kl_table *t, unsigned column) {
     if (t->per_user == NULL || column >= t->n_cols) {
         return 0;

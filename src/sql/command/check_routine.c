@@ -9,19 +9,6 @@ static bool is_exempt(const struct kl_parser *p) {
     return kl_slice_starts_with(p->stmt, KL_S(KL_SQL_CREATE_UNCHECKED));
 }
 
-/* Returns true if an instruction runs a query, INSERT, UPDATE, DELETE, MERGE or CALL. */
-static bool is_query(const struct kl_instruction *in) {
-    static const char *const verbs[] = {
-        "select", "insert", "update", "delete", "merge", "with", "values", "table", "call"};
-    struct kl_parser start;
-    kl_sql__parser_init(&start, NULL, kl_slice_str(in->sql), NULL);
-    bool found = start.tok.punct == '(';
-    for (size_t i = 0; i < KL_LEN(verbs); i++) {
-        found |= kl_sql__at_word(&start, verbs[i]);
-    }
-    return found;
-}
-
 /* ---- triggers ---- */
 
 /* Rejects the tables that a trigger cannot use. Implements kl_sql__visit_plan. */
@@ -133,7 +120,8 @@ static enum kl_rc check_sql_body(struct kl_parser *p, const struct kl_function *
         return KL_OK; /* kl_sql__check_function has reported this */
     }
 
-    for (const struct kl_instruction *in = c.routine->first; in->sql != NULL && is_query(in); in = in->next) {
+    for (const struct kl_instruction *in = c.routine->first; in->sql != NULL && kl_sql__is_query_instruction(in);
+         in = in->next) {
         struct kl_plan *plan;
         enum kl_rc rc = kl_sql__bind_instruction(&c, header.search_path, in, &plan);
         if (rc == KL_OK) {

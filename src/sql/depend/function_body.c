@@ -12,7 +12,7 @@ static enum kl_rc bind_step(const struct kl_compiler *c, const char *search_path
     const struct kl_sql_ctx ctx = {.cat = c->ctx->cat,
         .session = &session,
         .executor = KL_EXECUTOR_NATIVE,
-        .skips_triggers = true,
+        .skips_triggers = !c->binds_triggers,
         .is_stored_code = true,
         .step = step->step,
         .cte_results = step->cte_results,
@@ -33,6 +33,20 @@ static enum kl_rc bind_step(const struct kl_compiler *c, const char *search_path
 enum kl_rc kl_sql__bind_instruction(
     const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in, struct kl_plan **ret) {
     return bind_step(c, search_path, in, &(struct kl_sql_ctx){0}, ret);
+}
+
+bool kl_sql__is_query_instruction(const struct kl_instruction *in) {
+    static const char *const verbs[] = {
+        "(", "select", "insert", "update", "delete", "merge", "with", "values", "table", "call"};
+    struct kl_lexer lexer;
+    struct kl_tok first;
+    kl_sql__scan_init(&lexer, kl_slice_str(in->sql));
+    kl_sql__scan(&lexer, &first);
+    bool found = false;
+    for (size_t i = 0; i < KL_LEN(verbs); i++) {
+        found |= kl_slice_ieq_str(first.text, verbs[i]);
+    }
+    return found;
 }
 
 enum kl_rc kl_sql__each_instruction_plan(

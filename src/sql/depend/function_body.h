@@ -8,6 +8,9 @@
 enum kl_rc kl_sql__bind_instruction(
     const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in, struct kl_plan **ret);
 
+/* Returns true if an instruction runs a query, INSERT, UPDATE, DELETE, MERGE or CALL. */
+bool kl_sql__is_query_instruction(const struct kl_instruction *in);
+
 /* Receives a borrowed plan. An error ends the iteration. */
 typedef enum kl_rc kl_sql__visit_plan(void *ctx, const struct kl_plan *p);
 /* Binds an instruction of c->routine, and visits its plan, or that of each step of a data-modifying WITH. */

@@ -5,7 +5,8 @@
  * A description is one of these JSON objects:
  *
  *   {"error": message}
- *   {"parameters": [type, ...], "columns": [[statement number, name, type], ...], "omitted": [column, ...]}
+ *   {"parameters": [type, ...], "columns": [[statement number, name, type], ...], "omitted": [column, ...],
+ *    "routines": the findings of sql/depend/reached_routines.h}
  *
  * "omitted" has the columns for which an INSERT supplies no value, although they require one. That is not an error,
  * because a trigger may fill them. A parameter's type is "ENUM" if it accepts only labels, and "UNKNOWN" if only its
@@ -13,6 +14,7 @@
 #include "auth/sequence_privilege.h"
 #include "catalog/sequence.h"
 #include "sql/bind/routine/call.h"
+#include "sql/depend/reached_routines.h"
 #include "sql/operations.h"
 #include "sql/plan/merge.h"
 #include "system/pg_catalog/internal.h"
@@ -34,6 +36,7 @@ struct binding {
     struct kl_sql_budget budget;
     struct kl_session session;
     struct kl_cat *cat;
+    struct kl_reached_routines *routines;
     struct kl_arena arena;
     struct kl_type *types; /* the inferred types of the parameters */
     struct kl_val *vals;
@@ -185,6 +188,7 @@ static enum kl_rc bind_steps(struct binding *b, struct kl_slice sql, bool is_fir
         rc = kl_sql_bind(&ctx, sql, b->vals, b->n_params, &b->arena, &bound[i], err);
         n_bound += rc == KL_OK;
         if (rc == KL_OK && is_first) {
+            kl_reached_routines_add_cascades(b->routines, &ctx, bound[i].plan);
             rc = add_plan(b, bound[i].plan, i == n - 1, err);
         }
         if (rc == KL_OK && ctx.step != NULL) {
@@ -351,9 +355,10 @@ static bool is_allowed_operation(const struct kl__pg_catalog *c, struct kl_slice
 
 /* Appends the description of an SQL string. `ns` is the namespace of its allowed statement, or NULL if an ALLOW must
  * admit it. Fails only if the caller's statement has run out of time or memory, which proves nothing about the SQL. */
-static enum kl_rc describe(
-    struct kl__pg_catalog *c, const char *ns, struct kl_slice sql, struct kl_buf *out, struct kl_err *err) {
-    __attribute__((cleanup(binding_deinit))) struct binding b = {.cat = c->cat, .session = kl_sql_any_user()};
+static enum kl_rc describe(struct kl__pg_catalog *c, struct kl_reached_routines *routines, const char *ns,
+    struct kl_slice sql, struct kl_buf *out, struct kl_err *err) {
+    __attribute__((cleanup(binding_deinit))) struct binding b = {
+        .cat = c->cat, .routines = routines, .session = kl_sql_any_user()};
     kl_arena_init(&b.arena, c->engine->options.query_memory_bytes);
     b.budget.charge = b.arena.charge = c->arena.charge;
     if (c->until != NULL) {
@@ -366,7 +371,10 @@ static enum kl_rc describe(
     }
 
     struct kl_err problem = {0};
+    kl_auto_buf findings = {0};
+    kl_reached_routines_begin(routines);
     enum kl_rc rc = bind_text(&b, sql, &problem);
+    kl_reached_routines_end(routines, &findings);
     /* The binder's own limits have the same code, but they are a permanent property of the SQL. */
     const bool lacks_memory = rc == KL_E_TOO_LARGE && b.arena.charge != NULL && b.arena.charge->refused > 0;
     if (rc != KL_OK && (b.budget.rc != KL_OK || lacks_memory)) {
@@ -392,15 +400,15 @@ static enum kl_rc describe(
     kl_buf_slice(out, kl_buf_view(&b.columns));
     kl_buf_puts(out, "],\"omitted\":[");
     kl_buf_slice(out, kl_buf_view(&b.omitted));
-    kl_buf_puts(out, "]}");
-    return b.columns.failed || b.omitted.failed || out->failed ? kl_fail_memory_limit(err) : KL_OK;
+    kl_buf_printf(out, "],\"routines\":%.*s}", KL_FMT(kl_buf_view(&findings)));
+    return b.columns.failed || b.omitted.failed || findings.failed || out->failed ? kl_fail_memory_limit(err) : KL_OK;
 }
 
 /* ---- the rows ---- */
 
 /* Appends a row for each SQL string of an allowed statement. */
-static enum kl_rc add_statement(
-    struct kl__pg_rows *r, const struct kl_namespace *ns, const struct kl_allowed *entry, struct kl_err *err) {
+static enum kl_rc add_statement(struct kl__pg_rows *r, struct kl_reached_routines *routines,
+    const struct kl_namespace *ns, const struct kl_allowed *entry, struct kl_err *err) {
     uint8_t digest[SHA256_DIGEST_LENGTH];
     SHA256((const uint8_t *)entry->key.ptr, entry->key.len, digest);
 
@@ -412,7 +420,7 @@ static enum kl_rc add_statement(
         kl_buf_printf(&r->text, " %zu %s", part, ns->name);
         ROW(r, COL(id, kl__pg_take_text(r)), COL(kind, "statement"), COL(namespace_id, ns->name),
             COL(name, kl_val_text(entry->name)), COL(sql, kl_val_text(sql)), COL(repeats, entry->repeats));
-        enum kl_rc rc = describe(r->catalog, ns->name, sql, &r->text, err);
+        enum kl_rc rc = describe(r->catalog, routines, ns->name, sql, &r->text, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "allowed statement %s.%.*s", ns->name, KL_FMT(entry->name));
             return rc;
@@ -425,6 +433,7 @@ static enum kl_rc add_statement(
 /* The ALLOW whose examples are being added. */
 struct operation {
     struct kl__pg_rows *rows;
+    struct kl_reached_routines *routines;
     const char *ns;
     struct kl_val definition;
 };
@@ -437,32 +446,34 @@ static enum kl_rc add_example(void *ctx, struct kl_slice sql, struct kl_err *err
         return KL_OK;
     }
     const struct kl_val text = kl__pg_copy(r, sql);
-    KL_TRY(describe(r->catalog, NULL, sql, &r->text, err));
+    KL_TRY(describe(r->catalog, o->routines, NULL, sql, &r->text, err));
     ROW(r, COL(id, text), COL(kind, "operation"), COL(namespace_id, o->ns), COL(name, o->definition), COL(sql, text),
         COL(repeats, false), COL(description, kl__pg_take_text(r)));
     return KL_OK;
 }
 
-static enum kl_rc add_table(struct kl__pg_rows *r, const struct kl_table *t, struct kl_err *err) {
+static enum kl_rc add_table(
+    struct kl__pg_rows *r, struct kl_reached_routines *routines, const struct kl_table *t, struct kl_err *err) {
     for (unsigned operation = KL_PRIVILEGE_SELECT; operation <= KL_PRIVILEGE_DELETE; operation <<= 1) {
         if (kl_table_operations(t) & operation) {
             kl_operation_text(t, operation, NULL, t->privileges.returning & operation, &r->text);
-            struct operation o = {r, t->ns, kl__pg_take_text(r)};
+            struct operation o = {r, routines, t->ns, kl__pg_take_text(r)};
             KL_TRY(kl_sql_each_example(t, operation, add_example, &o, err));
         }
     }
     return KL_OK;
 }
 
-static enum kl_rc add_namespace(struct kl__pg_rows *r, const struct kl_namespace *ns, struct kl_err *err) {
+static enum kl_rc add_namespace(
+    struct kl__pg_rows *r, struct kl_reached_routines *routines, const struct kl_namespace *ns, struct kl_err *err) {
     for (size_t i = 0; ns->allowed != NULL && i < ns->allowed->n; i++) {
-        KL_TRY(add_statement(r, ns, &ns->allowed->entries[i], err));
+        KL_TRY(add_statement(r, routines, ns, &ns->allowed->entries[i], err));
     }
     for (size_t i = 0; ns->functions != NULL && i < ns->functions->n; i++) {
         const struct kl_function *f = &ns->functions->all[i];
         if (f->is_allowed) {
             kl_allowed_call_text(r->catalog->cat, ns->name, f, f->allowed_arguments, &r->text);
-            struct operation o = {r, ns->name, kl__pg_take_text(r)};
+            struct operation o = {r, routines, ns->name, kl__pg_take_text(r)};
             KL_TRY(kl_sql_each_call_example(ns->name, f, add_example, &o, err));
         }
     }
@@ -474,18 +485,24 @@ enum kl_rc kl__pg_fill_allowed_requests(struct kl__pg_rows *r, struct kl_err *er
     if (!kl_role_is_admin(r->catalog->session->role)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "kalam_allowed_requests() requires the role dba or system");
     }
-    for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
-        KL_TRY(add_namespace(r, kl_cat_namespace_at(cat, i), err));
+    struct kl_reached_routines *routines = kl_reached_routines_new();
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < kl_cat_n_namespaces(cat); i++) {
+        rc = add_namespace(r, routines, kl_cat_namespace_at(cat, i), err);
     }
-    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
-        KL_TRY(add_table(r, kl_cat_table_at(cat, i), err));
+    for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
+        rc = add_table(r, routines, kl_cat_table_at(cat, i), err);
     }
-    return KL_OK;
+    kl_reached_routines_free(routines);
+    return rc;
 }
 
 enum kl_rc kl__pg_call_describe_operation(struct kl__pg_call *f) {
     if (!kl_role_is_admin(f->catalog->session->role)) {
         return kl_fail(f->err, KL_E_PERMISSION_DENIED, "kalam_describe_operation() requires the role dba or system");
     }
-    return describe(f->catalog, NULL, kl_val_slice(&f->args[0]), &f->out, f->err);
+    struct kl_reached_routines *routines = kl_reached_routines_new();
+    enum kl_rc rc = describe(f->catalog, routines, NULL, kl_val_slice(&f->args[0]), &f->out, f->err);
+    kl_reached_routines_free(routines);
+    return rc;
 }

@@ -172,6 +172,46 @@ test('allow-breaking and pruning turn errors into warnings', async (t) => {
   assert.deepEqual(await p.breakingFiles(), ['2_next.sql', '3_option.sql', '4_directive.sql']);
 });
 
+test('a file that breaks a function or trigger of a listed request is rolled back', async (t) => {
+  const p = await setup(t);
+  const plpgsql = (name: string, result: string, body: string) =>
+    `CREATE OR REPLACE FUNCTION app.${name} RETURNS ${result} LANGUAGE plpgsql AS $$ ${body} $$;`;
+  await p.root.all(`CREATE USER TABLE app.counts (n INT, kind TEXT);
+    CREATE USER TABLE app.parts (item INT REFERENCES app.items ON DELETE CASCADE, size INT);
+    CREATE USER TABLE app.scores (n INT);
+    ${plpgsql('tally(step INT)', 'INT', 'BEGIN UPDATE app.counts SET n = n + step; RETURN 1; END')}
+    ${plpgsql(
+      'add(a INT, b INT DEFAULT 0)',
+      'INT',
+      `BEGIN
+         IF a < 0 THEN DELETE FROM app.absent; END IF;
+         INSERT INTO app.log (id) VALUES (app.tally(a));
+         RETURN a;
+       END`,
+    )}
+    CREATE OR REPLACE FUNCTION app.find(a INT DEFAULT 0, b INT DEFAULT 0, c INT DEFAULT 0) RETURNS INT
+      LANGUAGE sql AS 'SELECT max(n) FROM app.scores WHERE n < c';
+    ${plpgsql('count_kind()', 'trigger', "BEGIN DELETE FROM app.counts WHERE kind = 'tag'; RETURN NULL; END")}
+    CREATE TRIGGER counted AFTER INSERT ON app.tags FOR EACH ROW EXECUTE FUNCTION app.count_kind();
+    ${plpgsql('guard()', 'trigger', 'BEGIN IF OLD.size > 0 THEN RETURN OLD; END IF; RETURN NULL; END')}
+    CREATE TRIGGER guarded BEFORE DELETE ON app.parts FOR EACH ROW EXECUTE FUNCTION app.guard()`);
+
+  const cases: [string, RegExp][] = [
+    ['ALTER TABLE app.counts ADD step INT', /CALL app.add.*: in function app.tally: .*"step" is ambiguous/],
+    ['ALTER TABLE app.scores ADD c INT', /CALL app.find.*: in function app.find: a column hides the variable c/],
+    ['ALTER TABLE app.counts RENAME kind TO type', /INSERT.* ON app.tags: in trigger counted on app.tags: .*"kind"/],
+    ['ALTER TABLE app.parts DROP size', /DELETE ON app.items: in trigger guarded on app.parts: .*"size"/],
+    [plpgsql('tally(step INT)', 'INT', 'BEGIN DELETE FROM app.gone; RETURN 1; END'), /in function app.tally: .*gone/],
+  ];
+  for (const [sql, reason] of cases) {
+    await p.rejects(sql, reason);
+  }
+
+  // The statement that has never worked does not count.
+  p.write(NEXT, 'ALTER TABLE app.counts ADD note TEXT');
+  await p.run('kalam migrate');
+});
+
 test('a ledger of version 0.1.0 learns which files are breaking, even if they change their role', async (t) => {
   const p = await setup(t);
   await p.root.all("ALTER TABLE dba.migrations DROP breaking_at; CREATE USER 'ann'");
@@ -262,7 +302,7 @@ test('only administrators can bind the list, which runs nothing', async (t) => {
   const descriptions = await root.rows('SELECT description FROM kalam_allowed_requests() ORDER BY name');
   const [bad, put] = descriptions.map(([text]) => JSON.parse(text as string));
   assert.deepEqual(Object.keys(bad), ['error']);
-  assert.deepEqual(put, { parameters: [], columns: [[1, 'id', 'INT']], omitted: ['app.t.n'] });
+  assert.deepEqual(put, { parameters: [], columns: [[1, 'id', 'INT']], omitted: ['app.t.n'], routines: [] });
 
   for (const role of ['user', 'service']) {
     const client = await server.createUser(`a_${role}`, role);

@@ -25,6 +25,7 @@ struct kl_compiler {
     enum kl_trigger_type event;
     bool is_trigger, is_per_statement;
     bool runs_statements; /* true if no expression is bound in advance, because the body may run DDL */
+    bool binds_triggers;  /* the plans of depend/function_body.h include the triggers that they fire */
     struct kl_routine *routine;
     size_t capacity;            /* capacity of routine->variables */
     struct kl_instruction *end; /* the empty instruction that kl_compiler__emit fills next, for use as a jump target */
@@ -40,6 +41,12 @@ struct kl_compiler {
 /* ---- routine.c ---- */
 /* Compiles a stored function with its own search path, if it has one. Fills *header, which c->header then borrows. */
 enum kl_rc kl_compiler__function(struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header);
+/* Receives each stored function that the thread has compiled. c->ctx has the session in which its body runs. */
+struct kl_function_observer {
+    void (*compiled)(struct kl_function_observer *o, const struct kl_compiler *c, const struct kl_function *f);
+};
+/* Sets the observer of this thread, or removes it if `o` is NULL. */
+void kl_compiler__observe(struct kl_function_observer *o);
 /* Returns the error for a missing feature that the instruction, or a function that it calls, can raise, or NULL. */
 const struct kl_err *kl_compiler__unsupported(const struct kl_instruction *in);
 

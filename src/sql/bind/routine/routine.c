@@ -24,6 +24,10 @@ struct kl_compiled_function {
     const struct kl_compiled_function *caller; /* NULL for the outermost function */
 };
 
+static _Thread_local struct kl_function_observer *observer;
+
+void kl_compiler__observe(struct kl_function_observer *o) { observer = o; }
+
 /* ---- bodies ---- */
 
 /* Returns the namespace of a function, or NULL if it is being checked before its creation. */
@@ -101,6 +105,9 @@ enum kl_rc kl_compiler__function(
     enum kl_rc rc = kl_compiler__body(c);
     kl_uses__resume();
     c->routine->clauses.runs_statements = c->routine->needs_host || c->runs_statements;
+    if (rc == KL_OK && observer != NULL) {
+        observer->compiled(observer, c, f);
+    }
     c->ctx = outer;
     return rc;
 }
