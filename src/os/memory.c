@@ -50,6 +50,8 @@ void kl_memory_init(void) {
     mallopt(M_ARENA_MAX, (int)KL_MAX(4u, kl_cpu_count()));
 }
 
+void kl_memory_trim(void) { malloc_trim(0); }
+
 /* Waits for `ms` milliseconds. Returns false if the trimmer must stop. The caller holds the lock. */
 static bool wait_for(struct kl_memory_trimmer *t, int64_t ms) {
     struct timespec at;

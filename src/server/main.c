@@ -7,6 +7,7 @@
  * SIGHUP reopens the log and reloads the configuration. SIGUSR1 and SIGUSR2 are ignored. A cluster node can also
  * restart itself; see restart.c. */
 #include "base/log_queue.h"
+#include "os/memory_pressure.h"
 #include "server/child.h"
 #include "server/server.h"
 #include "sql/sql.h"
@@ -171,6 +172,7 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
         }
         return report_error(&err, 1);
     }
+    kl_memory_trim(); /* opening the store frees too little for the trimmer to notice */
     if (!is_child && !kl_server_inherited()) {
         kl_log_flush(); /* on a terminal, the address follows the messages of the start */
         print_ready(&server);

@@ -30,6 +30,7 @@ void kl__due_init(struct kl_engine *e) {
 void kl__due_free(struct kl_engine *e) {
     for (unsigned i = 0; i < e->n_shards; i++) {
         free(e->background.due->shards[i].recent);
+        kl_buf_deinit(&e->background.due->shards[i].cursor);
     }
     pthread_mutex_destroy(&e->background.due->lock);
     free(e->background.due->shards);

@@ -20,7 +20,7 @@ struct kl__due_shard {
     int64_t first_id;              /* the engine's first_id, which identifies the leadership that `recent` is from */
     int64_t recent_ns;             /* monotonic time at which `recent` was last cleared */
     int64_t run_ns;                /* monotonic time at which the last run began; protected by kl__due.lock */
-    struct kl_key cursor;          /* the last key that was run, or empty; protected by kl__due.lock */
+    struct kl_buf cursor;          /* the last key that was run, or empty; protected by kl__due.lock */
 };
 struct kl__due {
     const struct kl__due_task *tasks[KL__DUE_KINDS];

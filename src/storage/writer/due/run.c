@@ -45,16 +45,20 @@ static enum kl_rc apply_claim(struct kl__cmd *c, struct kl__writer *w, struct kl
 
 /* Reads up to `limit` keys that are due before end_s, from the shard's cursor. A malformed key gets the kind 0. */
 static enum kl_rc read_group(struct group *g, size_t limit, int64_t end_s, struct kl_err *err) {
-    struct kl_key *cursor = &g->engine->background.due->shards[g->shard].cursor;
-    struct kl_key end;
+    struct kl_buf *cursor = &g->engine->background.due->shards[g->shard].cursor;
+    struct kl_key first, end;
     if (cursor->len == 0) {
-        kl__due_encode(&(struct kl__due_key){.shard = g->shard}, cursor);
+        kl_buf_slice(cursor, kl__due_encode(&(struct kl__due_key){.shard = g->shard}, &first));
+    }
+    if (cursor->failed) {
+        kl_buf_clear(cursor);
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     kl__due_encode(&(struct kl__due_key){.shard = g->shard, .at_s = end_s}, &end);
     struct kl_iter *it = kl__due_iter(g->engine, g->shard);
-    kl_iter_narrow(it, kl_key_view(cursor), kl_key_view(&end));
+    kl_iter_narrow(it, kl_buf_view(cursor), kl_key_view(&end));
     g->n = 0;
-    for (kl_iter_seek(it, kl_key_view(cursor)); g->n < limit && kl_iter_valid(it); kl_iter_next(it), g->n++) {
+    for (kl_iter_seek(it, kl_buf_view(cursor)); g->n < limit && kl_iter_valid(it); kl_iter_next(it), g->n++) {
         struct kl_key *bytes = &g->keys[g->n];
         struct kl__due_work *work = &g->work[g->n];
         bytes->len = 0;
@@ -187,7 +191,8 @@ static enum kl_rc run_group(struct group *g, struct kl_err *err) {
 
     KL_TRY(kl_fault_check("due.finish", err));
     KL_TRY(run_command(g, apply_finish, err));
-    shard->cursor = g->keys[g->n - 1];
+    kl_buf_clear(&shard->cursor);
+    kl_buf_slice(&shard->cursor, kl_key_view(&g->keys[g->n - 1]));
     return KL_OK;
 }
 
