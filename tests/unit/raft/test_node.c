@@ -43,16 +43,15 @@ static uint64_t log_keep_bytes;
 /* election timeout; short in tests of elections, and long in tests where no election may occur */
 static int64_t election_ms;
 
-static void apply(struct engine *e, struct kl_position at, struct kl_slice bytes) {
+/* Applies an entry. The test's thread applies its own commits, which a change of the membership can overtake. */
+static void apply(struct engine *e, struct kl_position at, struct kl_slice bytes, bool is_own) {
     pthread_mutex_lock(&e->lock);
+    if (bytes.len > 0) {
+        KL_ASSERT((is_own || at.index > e->applied.index) && e->n < ENTRIES_MAX);
+        memcpy(&e->entries[e->n++], bytes.ptr, sizeof(uint32_t));
+    }
     if (at.index > e->applied.index) {
-        if (bytes.len) {
-            KL_ASSERT(e->n < ENTRIES_MAX);
-            memcpy(&e->entries[e->n++], bytes.ptr, sizeof(uint32_t));
-        }
         e->applied = at;
-    } else {
-        KL_ASSERT(bytes.len == 0);
     }
     pthread_mutex_unlock(&e->lock);
 }
@@ -77,7 +76,7 @@ static void report_applied(struct engine *e) {
 static void on_committed(void *ctx, struct kl_raft_entry *const *entries, size_t n) {
     struct engine *e = ctx;
     for (size_t i = 0; i < n; i++) {
-        apply(e, entries[i]->at, entries[i]->bytes);
+        apply(e, entries[i]->at, entries[i]->bytes, false);
         kl_raft_entry_unref(entries[i]);
     }
     report_applied(e);
@@ -240,7 +239,7 @@ static enum kl_rc write_at(struct engine *e, uint32_t number, size_t len) {
     entry.len = len;
     enum kl_rc rc = kl_raft_commit(e->cluster, &entry, &at, &err);
     if (rc == KL_OK) {
-        apply(e, at, kl_slice(&number, sizeof number));
+        apply(e, at, kl_slice(&number, sizeof number), true);
         report_applied(e);
     } else {
         assert_int_equal(at.index, 77);
