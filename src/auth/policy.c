@@ -3,6 +3,7 @@
 #include "auth/api_key.h"
 #include "auth/internal.h"
 #include "auth/privilege.h"
+#include "catalog/sequence.h"
 
 bool kl_user_acts_for_all(const struct kl_user *u) {
     return u->role == KL_ROLE_SERVICE && (u->acts_for.len == 0 || kl_slice_eq_str(u->acts_for, "%"));
@@ -51,6 +52,8 @@ enum kl_role kl_auth_role_for_table(const struct kl_session *s, const struct kl_
     bool is_restricted = t->type == KL_TABLE_USER
                              ? kl_auth_has_policy_filter(s, t)
                              : t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET;
+    /* A sequence has no policies, so the table that owns it decides (request/sequences.c). */
+    is_restricted |= kl_auth_is_bound(s) && kl_table_is_shared(t) && !kl_table_is_sequence(t);
     return is_restricted && !kl_auth_bypasses_policies_of(s, t) ? KL_MIN(s->role, KL_ROLE_USER) : s->role;
 }
 

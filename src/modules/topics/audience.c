@@ -20,7 +20,7 @@ static bool is_restricted(const struct kl_session *consumer, const struct kl_cat
            (kl_table_is_shared(t) && !kl_auth_has_select(consumer, cat, t));
 }
 
-/* Returns a table whose policies apply to the consumer and whose rows the topic receives, directly or as dead letters
+/* Returns a table that the consumer may not read in full and whose rows the topic receives, directly or as dead letters
  * of other topics. Returns NULL if there is none. */
 static const struct kl_table *find_policy_source(
     const struct kl_cat *cat, const struct kl_topic *topic, const struct kl_session *consumer) {
@@ -46,7 +46,7 @@ struct upstream {
     const struct kl_topic **topics;
     size_t n, cap, current;
     const struct kl_session *consumer;
-    const struct kl_table *found; /* a table whose policies apply to the consumer, or NULL */
+    const struct kl_table *found; /* a table that the consumer may not read in full, or NULL */
 };
 
 /* Adds the connector's source, or checks its target table, if its dead letters reach the current topic. */
@@ -107,9 +107,9 @@ enum kl_rc kl__topic_check_sources(
     if (t != NULL && kl_auth_role_for_table(&consumer, t) == consumer.role) {
         rc = kl_auth_need_select(&consumer, cat, t, err);
     } else if (t != NULL) {
-        rc = kl_fail(err, KL_E_PERMISSION_DENIED,
-            "permission denied for topic %s: it receives rows of %s, which has policies that apply to this account",
-            topic->qualified.ptr, t->qualified.ptr);
+        rc = kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for topic %s: it receives rows of %s, which %s",
+            topic->qualified.ptr, t->qualified.ptr,
+            t->n_policies > 0 ? "has policies that apply to this account" : "is shared by all tenants");
         kl_err_hint(err, "Subscribe to the table, or consume as %s.",
             t->options.force_row_security ? "a dba" : "a service account without FOR");
     }

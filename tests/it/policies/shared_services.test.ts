@@ -115,6 +115,8 @@ describe('service accounts and policies', () => {
       'DELETE FROM b.members WHERE TRUE',
       'TRUNCATE b.members',
       'ALTER TABLE b.members ADD COLUMN more INT',
+      'SELECT * FROM b.plain',
+      'INSERT INTO b.plain VALUES (1)',
       'SELECT * FROM b.disabled',
       'INSERT INTO b.disabled VALUES (1)',
       'CONSUME FROM b.feed FROM EARLIEST',
@@ -123,7 +125,7 @@ describe('service accounts and policies', () => {
     ]) {
       await acme.fail(sql, 'PERMISSION_DENIED');
     }
-    await acme.all(`INSERT INTO b.plain VALUES (1); CONSUME FROM b.other GROUP 'acme'`);
+    await acme.ok(`CONSUME FROM b.other GROUP 'acme'`);
     assert.equal((await unbound.rows('CONSUME FROM b.feed FROM EARLIEST')).length, 2);
   });
 
