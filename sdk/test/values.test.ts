@@ -16,10 +16,12 @@ import {
   wrapper,
 } from '../client/src/values/index.js';
 import { Auth, createClient } from '@kalamdb/client';
+import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import type { DataType } from '../client/src/messages.js';
 import type { Result } from '../../tests/it/lib/http.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { Socket, type Ack, type Batch } from '../../tests/it/lib/ws.js';
+import { createItems } from './lib/native.js';
 
 const cell = KalamCellValue.from;
 const photo = { id: '12345', sub: 'f0001', name: 'photo.jpg', size: 1536, mime: 'image/jpeg', sha256: 'abc123' };
@@ -409,6 +411,29 @@ test('numbers in JSON keep every digit, and timestamps work over the whole suppo
   await client.query('UPDATE default.far SET at = $1 WHERE id = 3', [found[3]!.at]);
   assert.equal(await root.value('SELECT at::TEXT FROM default.far WHERE id = 3'), '9999-12-31 23:59:59.999999');
   await client.disconnect();
+});
+
+test('a time in early 1970 can be written back, from a cell or as the generated key of a pending row', async (t) => {
+  await server.root().ok(`CREATE TABLE default.early (at TIMESTAMP PRIMARY KEY DEFAULT '1970-01-01 00:00:01.000002',
+    list TIMESTAMPTZ[] DEFAULT '{1969-12-31 23:59:59.999999Z, infinity, NULL}', n INT)`);
+  const queued = { queue: createQueue(), storage: await openAsyncStorage(createItems(new Map())) };
+  for (const device of [{}, queued]) {
+    const client = createClient({ url: server.url, auth: Auth.jwt(server.rootToken()), ...device });
+    t.after(() => client.disconnect());
+    const watch = client.watch<{ n: number }>('default.early');
+    await watch.ready();
+    const pending = new Promise<void>((done) => watch.subscribe(() => watch.getSnapshot().rows.length > 0 && done()));
+    const inserting = watch.insert({ n: 1 });
+    await pending;
+    await Promise.all([inserting, watch.update(watch.getSnapshot().rows[0]!, { n: 2 })]);
+
+    const [row] = await client.queryAll('SELECT at, list FROM default.early');
+    const same = 'SELECT n FROM default.early WHERE at = $1 AND at = ANY($2) AND list = $3';
+    assert.deepEqual(await client.sql(same, [row!.at, [row!.at], row!.list]), [{ n: 2 }]);
+    await assert.rejects(client.insert('default.early', { at: Date.now() }), { sqlstate: '22023' });
+    await client.query('DELETE FROM default.early WHERE at = $1', [row!.at]);
+    await client.disconnect();
+  }
 });
 
 test('a parameter can contain U+0000 only inside an object or array that becomes JSON', async (t) => {

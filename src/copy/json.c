@@ -5,6 +5,7 @@
  * 12.50 or [0.1,0.2]. */
 #include "copy/json.h"
 #include "base/json.h"
+#include "types/timestamp_number.h"
 
 #include <ctype.h>
 #include <stdio.h>
@@ -109,7 +110,8 @@ static enum kl_rc convert_value(struct kl_copy_reader *r, struct kl_type type, s
         return kl_json_unquote(value, &r->arena, &ret->text, err);
     } else if (type.id == KL_T_BYTES && (kind == KL_JSON_ARRAY || kind == KL_JSON_OBJECT)) {
         return convert_bytes(value, &r->arena, &ret->text, err);
-    } else if (kind == KL_JSON_NUMBER) {
+    } else if (kind == KL_JSON_NUMBER || kind == KL_JSON_ARRAY) {
+        KL_TRY(kl_timestamp_check_json(type, value, err));
         ret->text = number_to_text(value, type, &r->arena);
     }
     return KL_OK;

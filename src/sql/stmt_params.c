@@ -13,7 +13,7 @@
 
 #include "sql/stmt.h"
 #include "types/pg_type.h"
-#include <math.h>
+#include "types/timestamp_number.h"
 
 /* ---- inferring types ---- */
 
@@ -145,15 +145,11 @@ static enum kl_rc convert_scalar(const struct kl_typing *t, struct kl_inferred t
     return KL_OK;
 }
 
-/* Converts a number that is not the value of a column to a timestamp, as microseconds. A small one is probably in
- * seconds or milliseconds, and would silently compare as a time in the early 1970s. */
+/* Converts a number to a timestamp, as microseconds. */
 static enum kl_rc convert_microseconds(const struct kl_typing *t, struct kl_type to, struct kl_val *v) {
     struct kl_val number = *v;
-    if (try_cast(t, KL_TYPE(DOUBLE), KL_CAST_ASSIGN, &number) && fabs(number.d) >= 1 && fabs(number.d) <= 1e14) {
-        kl_fail_state(t->err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE,
-            "parameter is too small for a timestamp in microseconds");
-        kl_err_hint(t->err, "Send the time as an ISO 8601 string, or multiply milliseconds by 1000.");
-        return KL_E_EXEC;
+    if (try_cast(t, KL_TYPE(DOUBLE), KL_CAST_ASSIGN, &number)) {
+        KL_TRY(kl_timestamp_check_number(to, number.d, t->err));
     }
     try_cast(t, to, KL_CAST_ASSIGN, v);
     return KL_OK;
@@ -179,7 +175,7 @@ static enum kl_rc convert(struct kl_typing *t, struct kl_inferred to, struct kl_
     const bool is_list = v->type == KL_T_JSON && kl_slice_starts_with(kl_val_slice(v), KL_S("["));
     if ((is_string || is_list) && (kl_pg_is_array(to.type) || kl_type_is_vector(to.type.id))) {
         *v = kl_pg_untyped_text(to.type, kl_val_slice(v));
-        return KL_OK;
+        return kl_timestamp_check_json(to.type, kl_val_slice(v), t->err);
     }
 
     /* Each use converts such a value itself, because one column's type could lose a part that another use needs. */
@@ -192,7 +188,7 @@ static enum kl_rc convert(struct kl_typing *t, struct kl_inferred to, struct kl_
     }
 
     const bool is_timestamp = to.type.id == KL_T_TIMESTAMP || to.type.id == KL_T_DATETIME;
-    if (is_timestamp && kl_type_is_number(v->type) && !to.is_assigned) {
+    if (is_timestamp && kl_type_is_number(v->type)) {
         return convert_microseconds(t, to.type, v);
     }
 

@@ -6,7 +6,7 @@ import type { ErrorResponse, LoginResponse, SqlFailure, SqlRequest, SqlResponse,
 import type { Servers } from './servers.js';
 import { stopwatch } from './timers.js';
 import type { NativeFile } from './uploads.js';
-import { PENDING } from './values/columns.js';
+import { PENDING, TO_PARAM } from './values/columns.js';
 import type { RowWrite } from './writes.js';
 
 /** Options of every method that sends a request to the server. */
@@ -135,6 +135,9 @@ export function encode(value: unknown): string {
     }
     if (ArrayBuffer.isView(raw) && 'length' in raw) {
       return [...(raw as Uint8Array)];
+    }
+    if (Array.isArray(this) && TO_PARAM in Object(raw)) {
+      return (raw as { [TO_PARAM](): unknown })[TO_PARAM](); // a parameter, or an element of one
     }
     const isNumber = typeof raw === 'number' || raw instanceof Date;
     if (/^(function|symbol)$/.test(typeof raw) || (isNumber && !isFinite(+raw)) || isOpaque(part)) {

@@ -19,6 +19,7 @@ import { keysOf } from './rows.js';
 import type { Contact } from './servers.js';
 import { stopwatch } from './timers.js';
 import { toBody, withValues } from './uploads.js';
+import { toParam } from './values/convert.js';
 import { rowRequest, rowResult, writtenRow, type RowWrite, type Writes } from './writes.js';
 
 /** The maximum number of waiting writes per user, and of rejected writes that are retained. */
@@ -59,7 +60,7 @@ const withRow = (write: Stored, row: RowWrite): Stored => ({
  * changes.
  */
 async function finish(outbox: Outbox, { key, id, digest, row }: Stored, answer: SqlResponse): Promise<void> {
-  const written = row && writtenRow(answer);
+  const written = row && writtenRow(answer, toParam);
   const follows = ({ row: other }: Stored) =>
     other !== undefined &&
     (other.after === row!.id ||

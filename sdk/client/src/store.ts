@@ -18,6 +18,7 @@ import { isPendingFile, rowOfPendingFile, toColumnValues, wrapper } from './valu
 import { PENDING } from './values/columns.js';
 import type { FileRef } from './values/file.js';
 import { plain, type PlainOptions } from './values/plain.js';
+import { toParam } from './values/convert.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
 /** A row of a watch. Copies, loops and JSON.stringify skip its extra properties, except for a true `$pending`. */
@@ -472,7 +473,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
     const key = $key ?? (isNamed ? idOf(values, names) : id);
     async function send(earlier = inFlight.get(key)): Promise<SqlResponse> {
       const before = await earlier?.catch(() => undefined);
-      const change = describe(before && (writtenRow(before) ?? undefined));
+      const change = describe(before && (writtenRow(before, toParam) ?? undefined));
       if (change.after) {
         throw new KalamError('NOT_FOUND', `no row has the key ${$key}`);
       }

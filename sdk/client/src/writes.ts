@@ -2,6 +2,7 @@
 import type { Row, SqlRequest, SqlResponse, SqlResult } from './messages.js';
 import { tableParts, writeRow } from './statements.js';
 import { byColumn } from './values/columns.js';
+import type { toParam } from './values/convert.js';
 
 /** A write of a single row. */
 export interface RowWrite {
@@ -64,12 +65,12 @@ export const rowResult = ({ results, key }: SqlResponse & { key?: SqlResult }): 
  * Returns the row from the response to a `rowRequest`: null if no row was written, or undefined if the request had no
  * RETURNING. If the response was lost, the row has only its key and `_seq`.
  */
-export function writtenRow(response: SqlResponse): Row | null | undefined {
+export function writtenRow(response: SqlResponse, convert: typeof toParam = (cell) => cell): Row | null | undefined {
   const result = rowResult(response);
   if (!result || !('schema' in result)) {
     return undefined;
   }
-  return result.rows[0] ? byColumn(result.schema, (cell) => cell)(result.rows[0]) : null;
+  return result.rows[0] ? (byColumn(result.schema, convert)(result.rows[0]) as Row) : null;
 }
 
 export function createWrites(namespace = 'default'): Writes {

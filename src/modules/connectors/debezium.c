@@ -3,6 +3,7 @@
 #include "modules/connectors/debezium.h"
 #include "base/json.h"
 #include "types/array.h"
+#include "types/timestamp_number.h"
 
 /* ---- unchanged values ---- */
 
@@ -199,6 +200,7 @@ static enum kl_rc decode_scalar(struct kl_connector__field field, struct kl_type
             return kl_fail(err, KL_E_TYPE,
                 "the unit of the time is not declared; set schemas.enable = true or time.precision.mode = isostring");
         }
+        KL_TRY(kl_timestamp_check_json(type, field.json, err));
         return decode_integer(field.json, &(struct integer_type){kl_type_ops(type.id)->name, type.id, 1, 1}, ret, err);
     }
 

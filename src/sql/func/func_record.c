@@ -3,6 +3,7 @@
 #include "sql/func/family.h"
 #include "sql/func/signature.h"
 #include "types/composite.h"
+#include "types/timestamp_number.h"
 
 static enum kl_rc require_kind(struct kl_slice json, enum kl_json_kind kind, struct kl_err *err) {
     if (kl_json_kind(json) == kind) {
@@ -27,6 +28,9 @@ static enum kl_rc convert_member(const struct kl_expr *e, struct kl_eval *ev, st
     }
     if (to.id == KL_T_ARRAY && kind == KL_JSON_OBJECT) {
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "expected JSON array");
+    }
+    if (to.id == KL_T_ARRAY) {
+        KL_TRY(kl_timestamp_check_json(to, json, err));
     }
     if (kind == KL_JSON_STRING && to.id != KL_T_JSON) {
         KL_TRY(kl_json_unquote(json, ev->arena, &text, err));

@@ -435,6 +435,21 @@ describe('an interrupted import', { tier: 'slow' }, () => {
 });
 
 describe('export', () => {
+  test('a time in early 1970 survives a round trip, but a number of milliseconds is rejected', async () => {
+    await root().all(`CREATE TABLE f.early (at TIMESTAMP PRIMARY KEY, list TIMESTAMPTZ[]);
+      INSERT INTO f.early VALUES ('1970-01-01 00:00:01.000002', '{1970-01-02Z}')`);
+    for (const format of ['json', 'csv', 'parquet']) {
+      must('export', 'f.early', `early.${format}`);
+      await root().ok('DELETE FROM f.early WHERE true');
+      mustImport(`early.${format}`, 'f.early');
+      assert.deepEqual(await root().rows('SELECT at, list FROM f.early'), [[1_000_002, [86_400e6]]]);
+    }
+    const lines = '{"at": 1799162400000}\n{"at": 1799162400000000, "list": [1799162400000]}\n';
+    const { status, out, err } = kalam(['import', write('millis.jsonl', lines), 'f.early']);
+    assert.equal(status, 1);
+    assert.equal((out + err).match(/too small for a timestamp/g)?.length, 2, out + err);
+  });
+
   for (const format of ['csv', 'tsv', 'json', 'jsonl', 'parquet', 'text']) {
     test(`${format} preserves every value in a round trip`, async () => {
       await root().all(`DROP TABLE IF EXISTS f.back; CREATE TABLE f.back (${columns})`);

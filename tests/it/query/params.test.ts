@@ -190,6 +190,36 @@ for (const executors of ['auto', 'duckdb']) {
       assert.match(reply.error!.message, /\$2/);
     });
 
+    test('a number of milliseconds is rejected wherever a timestamp is written', async () => {
+      await root.all(`CREATE SHARED TABLE pa.times (id INT PRIMARY KEY, at TIMESTAMPTZ, list TIMESTAMP[]);
+        INSERT INTO pa.times (id) VALUES (1)`);
+      const ms = us / 1000;
+      const cases: [string, unknown[]][] = [
+        ['INSERT INTO pa.times VALUES (2, $1)', [ms]],
+        ['INSERT INTO pa.times VALUES (2, $1), (3, $2)', [us, ms / 1000]],
+        ['INSERT INTO pa.times SELECT 2, $1', [ms]],
+        ['INSERT INTO pa.times VALUES (1) ON CONFLICT (id) DO UPDATE SET at = $1', [-1]],
+        ['UPDATE pa.times SET at = $1 WHERE id = 1', [1e13 - 1]],
+        ['UPDATE pa.times SET list = $1 WHERE id = 1', [[[us], [ms]]]],
+        ['UPDATE pa.times SET list[1] = $1 WHERE id = 1', [ms]],
+        ['SELECT id FROM pa.times WHERE at = ANY($1)', [[ms]]],
+        ['SELECT * FROM json_populate_record(NULL::pa.times, $1)', [{ list: [ms] }]],
+      ];
+      for (const [sql, params] of cases) {
+        const { error } = await root.sql(sql, params);
+        assert.match(String(error?.message), /too small for a timestamp/, sql);
+        assert.match(error!.hint!, /ISO 8601/, sql);
+      }
+      for (const [value, stored] of [
+        [0, 0],
+        [1e13, 1e13],
+        ['1970-01-01T00:00:01Z', 1e6],
+      ]) {
+        await root.ok('UPDATE pa.times SET at = $1, list = $2 WHERE id = 1', [value, [value]]);
+        assert.deepEqual(await root.rows('SELECT at, list FROM pa.times WHERE at = $1', [value]), [[stored, [stored]]]);
+      }
+    });
+
     test('a time that the server has returned can be compared, but one in milliseconds is rejected', async () => {
       await root.ok('DELETE FROM pa.t WHERE true');
       await root.ok('INSERT INTO pa.t (id, ts, dt) VALUES (1, $1, $2)', [us + 1, us + 1]);
@@ -197,7 +227,7 @@ for (const executors of ['auto', 'duckdb']) {
       for (const where of ['ts', 'dt'].flatMap((column) => conditions.map((one) => one.replace('#', column)))) {
         const count = async (value: number) => (await root.rows(`SELECT id FROM pa.t WHERE ${where}`, [value])).length;
         assert.deepEqual([await count(us + 1), await count(us), await count(0)], [1, 0, 0], where);
-        for (const value of [us / 1000, us / 1e6 + 0.5, 1, -1e14]) {
+        for (const value of [us / 1000, us / 1e6 + 0.5, 1, 1 - 1e13]) {
           const { error } = await root.sql(`SELECT id FROM pa.t WHERE ${where}`, [value]);
           assert.match(error!.message, /too small for a timestamp in microseconds/, `${where} ${value}`);
         }

@@ -1,7 +1,7 @@
 // `KalamCellValue`, the cell type of the rows that `queryAll`, `live` and `liveEvents` return.
 import type { Column, DataType } from '../messages.js';
-import { parsed, toBigInt, toBytes, toDate, toDay, toNumber, toTime } from './convert.js';
-import { byColumn } from './columns.js';
+import { parsed, toBigInt, toBytes, toDate, toDay, toNumber, toParam, toTime } from './convert.js';
+import { byColumn, TO_PARAM } from './columns.js';
 import { FileRef } from './file.js';
 import { SeqId } from './seq.js';
 
@@ -39,6 +39,9 @@ export class KalamCellValue {
   /** Returns the raw value, so that JSON.stringify(row) produces plain JSON. */
   toJSON(): JsonValue {
     return this.value;
+  }
+  [TO_PARAM](): unknown {
+    return toParam(this.value, this.type);
   }
   /** Makes console.log(row) print the raw values in Node. */
   [Symbol.for('nodejs.util.inspect.custom')](

@@ -5,6 +5,8 @@ import type { Cell, Column, DataType, Row } from '../messages.js';
 
 /** Marks a pending row and its copies, to distinguish their `$pending` from a key in the application's own JSON. */
 export const PENDING = Symbol.for('$pending');
+/** The method that returns a cell's value as a parameter, which can differ from its JSON. */
+export const TO_PARAM = Symbol.for('$toParam');
 
 /** Returns the value for a column, and never an inherited property such as `constructor`. */
 export const getColumn = <V>(row: Record<string, V> | undefined, name: string): V | undefined =>

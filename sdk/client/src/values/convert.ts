@@ -73,6 +73,14 @@ export function toDate(value: unknown, type?: DataType): Date | null {
   return valid(new Date(/^.{10}[T ][\d:.]+$/.test(text) ? `${text.replace(' ', 'T')}Z` : text));
 }
 
+/** Returns a cell as a parameter. A timestamp becomes a string, because the server rejects a small number for one. */
+export function toParam(cell: unknown, type?: DataType): unknown {
+  if (Array.isArray(cell)) {
+    return cell.map((item) => toParam(item, elementOf(type) ?? type));
+  }
+  return (isTimestamp(type) && !isInfinite(cell) && toDate(cell, type)?.toJSON()) || cell;
+}
+
 /**
  * Returns midnight UTC of a day, which is given as days since 1970, a timestamp, or a string that starts with a date.
  */

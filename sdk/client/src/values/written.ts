@@ -29,7 +29,7 @@ export function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): 
   switch (type) {
     case 'Timestamp':
     case 'DateTime': {
-      const [date, micros] = [toDate(value), /:\d\d\.\d{3}(\d{3})/.exec(String(value))?.[1] ?? 0];
+      const [date, micros] = [toDate(value, type), /:\d\d\.\d{3}(\d{3})/.exec(String(value))?.[1] ?? 0];
       return isInfinite(value) ? value : date ? Number(date) * 1000 + Number(micros) : undefined;
     }
     case 'Date': {
