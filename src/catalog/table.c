@@ -2,6 +2,7 @@
  * that a stored row may have been written with. Any thread. */
 #include "catalog/internal.h"
 #include "types/array.h"
+#include "types/conform.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -171,7 +172,9 @@ static enum kl_rc cast_through(const struct kl_table *t, const struct kl_table_v
         const struct kl_column *to = &at->cols[at->from_current[col]];
         if (!kl_type_same(from->type, to->type)) {
             struct kl_val before = *v;
-            KL_TRY(kl_val_cast(&before, to->type, KL_CAST_EXPLICIT, arena, v, NULL));
+            /* Without its modifier, a decimal type rounds a stored value instead of rejecting it. */
+            struct kl_type type = kl_type_scalar(to->type).id == KL_T_DECIMAL ? kl_type_unmodified(to->type) : to->type;
+            KL_TRY(kl_val_cast(&before, type, KL_CAST_EXPLICIT, arena, v, NULL));
         }
         kl_catalog__apply_label_rename(from->type.labels, to->type.labels, v);
         from = to;

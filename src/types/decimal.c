@@ -250,6 +250,45 @@ static enum kl_rc overflow(struct kl_type t, struct kl_err *err) {
         "decimal out of range: the value does not fit in DECIMAL(%u, %u)", (unsigned)t.precision, (unsigned)t.scale);
 }
 
+/* Returns the scale with which t was declared. It exceeds t.scale if the type was narrowed to 38 digits. */
+static int declared_scale(struct kl_type t) { return t.precision > 0 ? (int)(t.modifier & UINT16_MAX) : 0; }
+
+/* Fails if the number in `text`, when it is rounded to the declared scale of t, has digits that t cannot store. */
+static enum kl_rc check_lost_digits(struct kl_type t, struct kl_slice text, struct kl_err *err) {
+    struct dec_text number;
+    if (declared_scale(t) <= t.scale || !scan(kl_slice_trim(text), &number) || number.zero) {
+        return KL_OK;
+    }
+
+    /* The digits between the two scales vanish if they are all 0 and round down, or all 9 and round up. */
+    int n_zeros = declared_scale(t) - t.scale, n_nines = 0;
+    bool rounds_up = false;
+    int64_t position = 1 - number.point; /* of the digit after the point, counted from 1 */
+    for (const char *p = number.digits; p < number.end && position <= declared_scale(t) + 1; p++) {
+        if (*p == '.') {
+            continue;
+        }
+        if (position > declared_scale(t)) {
+            rounds_up = *p >= '5';
+        } else if (position > t.scale) {
+            n_zeros -= *p != '0';
+            n_nines += *p == '9';
+        }
+        position++;
+    }
+    if ((rounds_up ? n_nines : n_zeros) == declared_scale(t) - t.scale) {
+        return KL_OK;
+    }
+
+    kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+        "decimal out of range: DECIMAL(%u, %d) can store only %u fractional digits", (unsigned)(t.modifier >> 16),
+        declared_scale(t), (unsigned)t.scale);
+    kl_err_hint(err,
+        "Use round(value, %u), or declare DECIMAL(38, %u) to round every value. NUMERIC stores any 38 digits.",
+        (unsigned)t.scale, (unsigned)t.scale);
+    return KL_E_TYPE;
+}
+
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     (void)arena;
@@ -262,6 +301,7 @@ static enum kl_rc parse(
     if (rc != KL_OK || (t.precision && !kl_types__dec_fits(v, t.precision))) {
         return overflow(t, err);
     }
+    KL_TRY(check_lost_digits(t, text, err));
     *ret = kl_val_decimal(v, scale);
     return KL_OK;
 }
@@ -295,6 +335,7 @@ static enum kl_rc cast_float(const struct kl_types__cast *c, struct kl_val *ret)
         (c->to.precision && !kl_types__dec_fits(unscaled, c->to.precision))) {
         return overflow(c->to, c->err);
     }
+    KL_TRY(check_lost_digits(c->to, kl_slice(text, len), c->err));
     *ret = kl_val_decimal(unscaled, scale);
     return KL_OK;
 }
@@ -312,6 +353,10 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
         return cast_float(c, ret);
     } else if (!kl_type_is_integer(v->type)) {
         return kl_types__parse_explicit(c, ret);
+    }
+    if (scale > c->to.scale && declared_scale(c->to) > c->to.scale) {
+        char text[48];
+        KL_TRY(check_lost_digits(c->to, kl_slice(text, kl_types__dec_text(unscaled, scale, text)), c->err));
     }
     if (c->to.precision) {
         if (kl_dec_rescale(unscaled, scale, c->to.scale, &unscaled) != KL_OK ||

@@ -4,6 +4,7 @@
 #include "sql/exec/exec.h"
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
+#include "types/conform.h"
 
 #include <stdlib.h>
 
@@ -23,7 +24,7 @@ static enum kl_rc column_value(struct range_context *w, const struct kl_expr *e,
     if (v.null) {
         return KL_OK;
     }
-    if (kl_val_cast(&v, w->type, KL_CAST_EXPLICIT, w->ev->arena, ret, NULL) != KL_OK) {
+    if (kl_val_cast(&v, kl_type_unmodified(w->type), KL_CAST_EXPLICIT, w->ev->arena, ret, NULL) != KL_OK) {
         return KL_E_NOT_FOUND;
     }
     ret->flags = 0;

@@ -10,6 +10,7 @@
 #include "sql/plan/skip.h"
 #include "storage/scan/path_entries.h"
 #include "storage/scan/scan_internal.h"
+#include "types/conform.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -56,7 +57,7 @@ static enum kl_rc eval_value(struct builder *b, const struct kl_expr *e, struct 
 /* Casts *v to the column's type, and sets *ret_same to whether the value was preserved exactly. Returns KL_E_NOT_FOUND
  * if that type cannot represent the value. */
 static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bool *ret_same) {
-    struct kl_type type = col_type(b, col);
+    struct kl_type type = kl_type_unmodified(col_type(b, col)); /* a bound may be rounded */
     struct kl_val original = *v;
     bool imprecise =
         kl_type_is_integer(type.id) && kl_type_is_float(original.type) && !(fabs(original.d) < EXACT_DOUBLE);
