@@ -304,7 +304,7 @@ static enum kl_rc end_copy(struct each_user *x, struct kl_err *err) {
 /* ---- the statement ---- */
 
 void kl__each_user_send_count(struct kl__run *r, const struct kl__all_users_progress *totals) {
-    uint64_t n = totals->affected + (r->stmts[r->current].bound.plan->http_options ? 0 : totals->unchanged);
+    uint64_t n = totals->affected + totals->unchanged;
     r->request->result.has_notice = totals->skipped > 0;
     kl__run_message(r, n, "%s %llu row(s)%s", kl_write_result_verb(r->stmts[r->current].bound.plan),
         (unsigned long long)n,

@@ -36,7 +36,7 @@ enum kl_rc kl__write_send_result(struct kl__run *r, const struct kl__write *x, c
 
     const char *verb = kl_write_result_verb(p);
     /* PostgreSQL reports the number of matched rows, including unchanged ones. */
-    uint64_t n = x->affected + (p->http_options ? 0 : x->unchanged);
+    uint64_t n = x->affected + x->unchanged;
     /* A partial backfill has already raised a notice. */
     if (x->skipped_other_users && !kl__backfill_may_be_partial(r, p) && !kl__has_chosen_users(x->ctx->session)) {
         r->request->result.has_notice = true;

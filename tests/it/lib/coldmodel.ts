@@ -47,7 +47,6 @@ export interface Statement {
 
 interface Changed extends Pick<Statement, 'effects' | 'fails'> {
   rows: Cells[];
-  affected: number;
 }
 
 export class Table {
@@ -237,9 +236,9 @@ export class Writer {
     added.forEach((row) => part.rows.add(row));
     return [{ part, removed, added }];
   }
-  private returning(_t: Table, rows: Cells[], affected: number): { sql: string; check: Statement['check'] } {
+  private returning(_t: Table, rows: Cells[]): { sql: string; check: Statement['check'] } {
     if (this.random.chance(0.7)) {
-      return { sql: '', check: (result) => compareCount(result, affected) };
+      return { sql: '', check: (result) => compareCount(result, rows.length) };
     }
     return {
       sql: ' RETURNING id, n',
@@ -306,7 +305,7 @@ export class Writer {
       }
       returned.push(changed);
     }
-    const back = this.returning(t, returned, added.length);
+    const back = this.returning(t, returned);
     const target = conflict === 'unique' ? 'u' : 'id';
     let clause = '';
     if (conflict === 'nothing') {
@@ -361,7 +360,7 @@ export class Writer {
         ({ cells }) => Writer.violates(t, cells) || Writer.findDuplicate(t, part.rows, cells, out) !== undefined,
       )
     ) {
-      return { effects: [], fails: true, rows, affected: 0 };
+      return { effects: [], fails: true, rows };
     }
     return {
       effects: this.done(
@@ -370,7 +369,6 @@ export class Writer {
         moved.map((m) => ({ tick: this.tick, cells: m.cells })),
       ),
       rows,
-      affected: moved.length,
     };
   }
   private update(t: Table): Statement {
@@ -383,11 +381,11 @@ export class Writer {
     const adds = set.name === 'n' && r.chance(0.4);
     const chosen = [...t.part(this.user).rows].filter((row) => where.holds(row.cells));
     const incremented = (n: Value) => (n === null ? null : (Number(n) + 1) % 50);
-    const { rows, affected, ...rest } = this.change(t, chosen, (c) => ({
+    const { rows, ...rest } = this.change(t, chosen, (c) => ({
       ...c,
       [set.name]: adds ? incremented(c.n) : v,
     }));
-    const back = this.returning(t, rows, affected);
+    const back = this.returning(t, rows);
     return {
       sql:
         `UPDATE ${t.name} SET ${set.name} = ${adds ? '(n + 1) % 50' : this.literal(v)} WHERE ${where.sql}` +
@@ -406,7 +404,6 @@ export class Writer {
     const back = this.returning(
       t,
       removed.map((row) => row.cells),
-      removed.length,
     );
     return {
       sql: `DELETE FROM ${t.name} WHERE ${where.sql}${back.sql}`,
@@ -429,11 +426,11 @@ export class Writer {
       const sql = `DELETE FROM ${t.name} WHERE id % 5 = 0 AND id IN (SELECT y.id FROM ${from.name} AS y WHERE ${where.sql})`;
       return { sql, effects: this.done(part, few, []), check: (result) => compareCount(result, few.length) };
     }
-    const { affected, rows, ...rest } = this.change(t, chosen, (c) => ({ ...c, n: found.get(c.id)!.g }));
+    const { rows, ...rest } = this.change(t, chosen, (c) => ({ ...c, n: found.get(c.id)!.g }));
     return {
       sql: `UPDATE ${t.name} AS x SET n = y.g FROM ${from.name} AS y WHERE y.id = x.id AND ${where.sql}`,
       ...rest,
-      check: (result) => compareCount(result, affected),
+      check: (result) => compareCount(result, rows.length),
     };
   }
   private truncate(t: Table): Statement {

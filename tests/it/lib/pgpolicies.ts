@@ -16,7 +16,6 @@ export interface Statement {
   sql: string;
   writes?: string; // name of the table that the statement modifies
   ordered?: boolean; // true if the order of the result rows is defined
-  mayChangeNothing?: boolean; // true if the UPDATE may leave rows unchanged, which KalamDB omits from the row count
   // The upsert without its WHERE clause. KalamDB checks the old row's policies before it evaluates that clause.
   withoutWhere?: string;
 }
@@ -409,7 +408,7 @@ export class PolicyGenerator {
     );
     const target = isUnique ? ` WHERE ${this.byKey(t)}` : this.target(t, 'FROM');
     return this.random.chance(0.15)
-      ? { sql: `UPDATE ${t.name} SET ${column} = ${value}${target}`, mayChangeNothing: true }
+      ? { sql: `UPDATE ${t.name} SET ${column} = ${value}${target}` }
       : { sql: `UPDATE ${t.name} SET ${column} = ${value}, stamp = ${++this.stamps}${target}${this.returning(t)}` };
   }
   /** Returns a query that is maintained incrementally, or one that is evaluated again. */

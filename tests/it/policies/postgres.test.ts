@@ -145,7 +145,7 @@ class Round {
     }
     const [{ rows = [], row_count: count }] = ours.results;
     assert.deepEqual(lines(rows, s.ordered), lines(theirs.rows, s.ordered));
-    assert.ok(s.mayChangeNothing || count === Number(theirs.tag.split(' ').at(-1)), `${count} rows, ${theirs.tag}`);
+    assert.ok(count === Number(theirs.tag.split(' ').at(-1)), `${count} rows, ${theirs.tag}`);
     seen[s.writes ? 'written' : 'found'] += Number(count > 0);
     return true;
   }

@@ -129,7 +129,10 @@ describe('response format', () => {
     const r = await sqlRaw(JSON.stringify({ sql: "INSERT INTO n.u VALUES (100, 'a'), (101, 'b')" }));
     assert.deepEqual(r.json.results, [{ row_count: 2, message: 'Inserted 2 row(s)', as_user: 'root' }]);
     assert.equal(await root.message("UPDATE n.u SET t = 'c' WHERE id = 100"), 'Updated 1 row(s)');
-    assert.equal(await root.message("UPDATE n.u SET t = 'c' WHERE id = 100"), 'Updated 0 row(s)');
+    assert.equal(await root.message("UPDATE n.u SET t = 'c' WHERE id = 100"), 'Updated 1 row(s)');
+    const upsert = "INSERT INTO n.u VALUES (100, 'c') ON CONFLICT (id) DO UPDATE SET t = excluded.t";
+    assert.equal((await root.ok(upsert)).row_count, 1);
+    assert.equal((await root.ok('EXECUTE AS ALL USERS (UPDATE n.u SET t = t WHERE id = 100)')).row_count, 1);
     assert.equal(await root.message('DELETE FROM n.u WHERE id IN (100, 101, 102)'), 'Deleted 2 row(s)');
   });
   test('X-Request-Id is echoed, or generated if it is missing or too long', async () => {

@@ -71,7 +71,7 @@ static void basic_dml(void **state) {
     ok("SELECT content FROM chat.messages WHERE id = 7", "");
     ok("SELECT count(*) FROM chat.messages", "2\n");
     ok_as("bob", KL_ROLE_USER, "UPDATE chat.messages SET content = 'ours' WHERE id = 7", "Updated 1 row(s)\n");
-    ok_as("bob", KL_ROLE_USER, "UPDATE chat.messages SET content = 'ours' WHERE id = 7", "Updated 0 row(s)\n");
+    ok_as("bob", KL_ROLE_USER, "UPDATE chat.messages SET content = 'ours' WHERE id = 7", "Updated 1 row(s)\n");
     ok_as("bob", KL_ROLE_USER, "DELETE FROM chat.messages WHERE content LIKE 'o%'", "Deleted 1 row(s)\n");
     ok_as("bob", KL_ROLE_USER, "SELECT count(*) FROM chat.messages", "0\n");
 }
