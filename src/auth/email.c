@@ -43,10 +43,12 @@ enum kl_rc kl_email_check(struct kl_slice email, struct kl_err *err) {
     struct kl_slice local = kl_slice(email.ptr, at != NULL ? (size_t)(at - email.ptr) : 0);
     if (at == NULL || email.len > KL_EMAIL_MAX || local.len > LOCAL_PART_MAX ||
         !is_dotted(local, "!#$%&'*+-/=?^_`{|}~") || !is_dotted(kl_slice_from(email, local.len + 1), "-")) {
-        return kl_fail(err, KL_E_INVALID_INPUT,
+        kl_fail(err, KL_E_INVALID_INPUT,
             "invalid email address: expected the form name@example.org, in ASCII, without spaces, and at most %d bytes "
             "long",
             KL_EMAIL_MAX);
+        kl_err_hint(err, "Remove any spaces or line breaks around it, and write an international domain in Punycode.");
+        return KL_E_INVALID_INPUT;
     }
     return KL_OK;
 }

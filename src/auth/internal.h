@@ -110,6 +110,14 @@ enum kl_rc kl_auth__login_is_superseded(
 /* Advances the time of last use of an agent token, in the batch. Ignores a missing or corrupt record. */
 void kl_auth__agent_save_use(struct kl_batch *b, struct kl_slice user, struct kl_slice id, int64_t used_us);
 
+/* ---- password.c and scram.c ---- */
+#define KL_PASSWORD_PREPARED_MAX 1024 /* buffer size in bytes; NFKC expands a 72-byte password at most elevenfold */
+/* Applies SASLprep (RFC 4013), and returns the result in `buffer`, which the caller wipes. Like PostgreSQL, returns the
+ * password unchanged if it is not valid UTF-8, contains a prohibited character, or would become empty. */
+struct kl_slice kl_auth__prepare_password(struct kl_slice password, char buffer[KL_PASSWORD_PREPARED_MAX]);
+/* Returns true if the verifier is that of the password after SASLprep. Takes a few milliseconds. */
+bool kl_auth__scram_matches(const struct kl_scram *v, struct kl_slice password);
+
 /* ---- revoked.c ---- */
 /* Loads the revoked sessions from the store into memory. Called while `t` is being created. */
 enum kl_rc kl_auth__revoked_load(struct kl_tokens *t, struct kl_err *err);

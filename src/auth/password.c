@@ -3,13 +3,17 @@
  *
  * bcrypt reads at most 72 bytes and stops at a NUL. New passwords that are longer or contain a NUL are rejected,
  * because two different passwords would otherwise match the same hash. An imported hash may come from a system that
- * accepted longer ones, so a login ignores the remaining bytes, as that system did. */
+ * accepted longer ones, so a login ignores the remaining bytes, as that system did.
+ *
+ * The bcrypt hash covers the password's bytes as they were sent, like an imported one. The SCRAM verifier that is
+ * stored with it covers the prepared password, so a login with another Unicode spelling matches the verifier. */
 #include "auth/imported_hash.h"
 #include "auth/internal.h"
 #include <crypt.h>
 #include <openssl/crypto.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <stringprep.h>
 
 #define BCRYPT_BYTES_MAX 72
 #define BCRYPT_COST_MIN 4
@@ -51,9 +55,25 @@ struct kl_slice kl_password_significant(struct kl_slice password) {
     return kl_slice_head(password, BCRYPT_BYTES_MAX);
 }
 
-enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice password, struct kl_err *err) {
+struct kl_slice kl_auth__prepare_password(struct kl_slice password, char buffer[KL_PASSWORD_PREPARED_MAX]) {
+    if (password.len == 0 || password.len >= KL_PASSWORD_PREPARED_MAX || !kl_utf8_valid(password) ||
+        memchr(password.ptr, '\0', password.len) != NULL) {
+        return password;
+    }
+    memcpy(buffer, password.ptr, password.len);
+    buffer[password.len] = '\0';
+    if (stringprep(buffer, KL_PASSWORD_PREPARED_MAX, STRINGPREP_NO_UNASSIGNED, stringprep_saslprep) != STRINGPREP_OK ||
+        buffer[0] == '\0') {
+        return password;
+    }
+    return kl_slice_str(buffer);
+}
+
+/* Applies the policy. The strength of a password is that of its prepared form, because that form also logs in. */
+static enum kl_rc check_policy(
+    const struct kl_password_policy *p, struct kl_slice password, struct kl_slice prepared, struct kl_err *err) {
     unsigned max = p->max_len && p->max_len < BCRYPT_BYTES_MAX ? p->max_len : BCRYPT_BYTES_MAX;
-    if (password.len < p->min_len) {
+    if (prepared.len < p->min_len) {
         kl_fail(err, KL_E_INVALID_INPUT, "password is too short (minimum %u characters)", p->min_len);
         kl_err_set_mark(err, KL_MARK_PASSWORD_LENGTH);
         return KL_E_INVALID_INPUT;
@@ -72,16 +92,23 @@ enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice
     if (!fits_bcrypt(password)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "password must not contain a NUL character");
     }
-    if (is_common(password)) {
+    if (is_common(prepared)) {
         kl_fail(err, KL_E_INVALID_INPUT, "password is too common");
         kl_err_set_mark(err, KL_MARK_PASSWORD_COMMON);
         return KL_E_INVALID_INPUT;
     }
-    if (p->complexity && !is_complex(password)) {
+    if (p->complexity && !is_complex(prepared)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "password must contain an uppercase letter, a lowercase letter, a digit and a special character");
     }
     return KL_OK;
+}
+
+enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice password, struct kl_err *err) {
+    char buffer[KL_PASSWORD_PREPARED_MAX];
+    enum kl_rc rc = check_policy(p, password, kl_auth__prepare_password(password, buffer), err);
+    OPENSSL_cleanse(buffer, sizeof buffer);
+    return rc;
 }
 
 /* Hashes the password with crypt_r, using heap memory that is wiped afterward. `setting` is an existing hash or the
@@ -194,10 +221,10 @@ static void imitate_verification(int cost) {
     bcrypt(setting, KL_SLICE_NONE, ignored);
 }
 
-bool kl_password_verify(struct kl_slice hash, struct kl_slice password, int cost_if_no_hash) {
+/* Returns true if the first 72 bytes of the password match a bcrypt hash. Every failure takes the same time. */
+static bool matches_bcrypt(struct kl_slice hash, struct kl_slice password, int cost_if_no_hash) {
     const int full_cost = KL_MIN(KL_MAX(cost_if_no_hash, BCRYPT_COST_MIN), BCRYPT_COST_MAX);
     password = kl_password_significant(password);
-    hash = kl_scram_of(hash, &(struct kl_scram){0}) ? kl_slice_head(hash, BCRYPT_HASH_LEN) : hash;
     if (!kl_password_is_bcrypt_hash(hash) || !fits_bcrypt(password)) {
         imitate_verification(full_cost);
         return false;
@@ -214,4 +241,16 @@ bool kl_password_verify(struct kl_slice hash, struct kl_slice password, int cost
         imitate_verification(cost);
     }
     return false;
+}
+
+bool kl_password_verify(struct kl_slice hash, struct kl_slice password, int cost_if_no_hash) {
+    struct kl_scram verifier = {0};
+    bool has_verifier = kl_scram_of(hash, &verifier);
+    if (matches_bcrypt(has_verifier ? kl_slice_head(hash, BCRYPT_HASH_LEN) : hash, password, cost_if_no_hash)) {
+        return true;
+    }
+    /* The keys are derived even without a verifier, so that the time reveals nothing. HMAC pads its key with zeros, so
+     * trailing NULs would match. */
+    bool has_nul = password.len > 0 && memchr(password.ptr, '\0', password.len) != NULL;
+    return kl_auth__scram_matches(&verifier, password) && has_verifier && !has_nul;
 }

@@ -11,10 +11,8 @@
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/sha.h>
-#include <stringprep.h>
 
 #define MARK " scram:4096:"
-#define PREPARED_MAX 1024 /* buffer size in bytes; NFKC expands a 72-byte password at most elevenfold */
 _Static_assert(
     KL_SCRAM_ITERATIONS == 4096 && sizeof(struct kl_scram) == 80, "the stored format depends on these values");
 
@@ -22,26 +20,11 @@ static void hmac(const uint8_t key[32], struct kl_slice text, uint8_t ret[32]) {
     kl_hmac_sha256(kl_slice(key, 32), text, ret);
 }
 
-/* Applies SASLprep, and returns the result in `buffer`. Like PostgreSQL, returns the password unchanged if it is not
- * valid UTF-8, contains a prohibited character, or would become empty. */
-static struct kl_slice prepare_password(struct kl_slice password, char buffer[PREPARED_MAX]) {
-    if (password.len == 0 || password.len >= PREPARED_MAX || !kl_utf8_valid(password)) {
-        return password;
-    }
-    memcpy(buffer, password.ptr, password.len);
-    buffer[password.len] = '\0';
-    if (stringprep(buffer, PREPARED_MAX, STRINGPREP_NO_UNASSIGNED, stringprep_saslprep) != STRINGPREP_OK ||
-        buffer[0] == '\0') {
-        return password;
-    }
-    return kl_slice_str(buffer);
-}
-
 /* Computes the verifier's StoredKey and ServerKey from its salt and the password. */
 static void derive_keys(struct kl_scram *v, struct kl_slice password) {
-    char buffer[PREPARED_MAX];
+    char buffer[KL_PASSWORD_PREPARED_MAX];
     uint8_t salted[32], client_key[32];
-    password = prepare_password(password, buffer);
+    password = kl_auth__prepare_password(password, buffer);
     KL_MUST(PKCS5_PBKDF2_HMAC(password.ptr ? password.ptr : "", (int)password.len, v->salt, sizeof v->salt,
                 KL_SCRAM_ITERATIONS, EVP_sha256(), sizeof salted, salted) == 1);
     hmac(salted, KL_S("Client Key"), client_key);
@@ -52,14 +35,15 @@ static void derive_keys(struct kl_scram *v, struct kl_slice password) {
     OPENSSL_cleanse(client_key, sizeof client_key);
 }
 
+bool kl_auth__scram_matches(const struct kl_scram *v, struct kl_slice password) {
+    struct kl_scram derived = *v;
+    derive_keys(&derived, password);
+    return CRYPTO_memcmp(&derived, v, sizeof derived) == 0;
+}
+
 bool kl_scram_is_outdated(struct kl_slice hash, struct kl_slice password) {
     struct kl_scram stored;
-    if (!kl_scram_of(hash, &stored)) {
-        return false;
-    }
-    struct kl_scram current = stored;
-    derive_keys(&current, password);
-    return CRYPTO_memcmp(&current, &stored, sizeof stored) != 0;
+    return kl_scram_of(hash, &stored) && !kl_auth__scram_matches(&stored, password);
 }
 
 void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]) {

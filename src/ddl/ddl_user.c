@@ -617,8 +617,8 @@ static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
     u->now_us = kl_clock_wall_us();
     KL_TRY(kl_user_id_check(p->id, r->err));
     KL_TRY(check_service(u, r->err));
-    if (p->email.len > KL_EMAIL_MAX) {
-        return kl_fail(r->err, KL_E_INVALID_INPUT, "email address is too long (at most %d bytes)", KL_EMAIL_MAX);
+    if (p->email.len > 0) {
+        KL_TRY(kl_email_check(p->email, r->err));
     }
     const struct kl_slice imported = kl_plan_account(s->bound.plan)->password_hash;
     if (imported.ptr != NULL) {

@@ -80,8 +80,7 @@ static enum kl_rc check_times(struct kl_slice claims, struct kl_token_claims *to
  * `email_verified`, which counts as verified, and some send it as a string. */
 static struct kl_slice email_of(struct kl_slice claims, struct kl_arena *arena) {
     struct kl_slice email = kl_json_text(claims, "email", arena);
-    return kl_claims_email_is_verified(claims) && email.len <= KL_EMAIL_MAX && kl_utf8_valid(email) ? email
-                                                                                                    : KL_SLICE_NONE;
+    return kl_claims_email_is_verified(claims) && kl_email_check(email, NULL) == KL_OK ? email : KL_SLICE_NONE;
 }
 
 /* Replaces the value of the claim `email`, or removes the claim if `email` is empty. */

@@ -454,6 +454,9 @@ static enum kl_rc hash_setup(struct op_run *r) {
     if (kl_user_id_check(op->user, &err) != KL_OK) {
         return reject_login(op, KL_E_INVALID_INPUT, "invalid_user", "%s", err.msg);
     }
+    if (op->email.len > 0 && kl_email_check(op->email, &err) != KL_OK) {
+        return reject_login(op, KL_E_INVALID_INPUT, "invalid_email", "%s", err.msg);
+    }
     if (kl_password_check(p, op->password, &err) != KL_OK) {
         return reject_login(op, KL_E_INVALID_INPUT, "weak_password", "DBA user password: %s", err.msg);
     }
