@@ -12,7 +12,8 @@
 
 /* ---- paths ---- */
 
-/* The first match applies. In a pattern, ':' is a bucket, and '*' is the name of an object. */
+/* The first match applies. In a pattern, ':' is a bucket, and '*' is the name of an object. No bucket may have
+ * the name of a word that follows "object/", so txn/dml/bucket_names.c lists them. */
 static const struct endpoint {
     const char *method, *pattern;
     enum kl_bucket_op op;

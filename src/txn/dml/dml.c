@@ -19,6 +19,7 @@
 #include "storage/scan/corrupt_rows.h"
 #include "storage/scan/tiers.h"
 #include "topic_log/topic_log.h"
+#include "txn/dml/bucket_names.h"
 #include "txn/dml/erasure_hooks.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/hidden_values.h"
@@ -492,6 +493,7 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     bool moves = changes_key(d->table, old_vals, vals);
     if (moves) {
         KL_TRY(check_key_change(d, old_vals, vals));
+        KL_TRY(kl__dml_check_bucket_id(d, vals));
         KL_TRY(delete_for_new_key(d, old_bytes, old, old_vals, &k, vals));
         KL_TRY(kl__dml_put_row(d, &k, vals, 0, 0));
     } else {

@@ -7,6 +7,7 @@
 #include "sql/plan/insert_owners.h"
 #include "storage/history/history.h"
 #include "storage/writer/stream/rows.h"
+#include "txn/dml/bucket_names.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/proposal.h"
 #include "txn/dml/read_tracker.h"
@@ -294,6 +295,8 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     if (by_key != 0) {
         return kl__dml_fail_duplicate_key(d, in->key, in->vals);
     }
+
+    KL_TRY(kl__dml_check_bucket_id(d, in->vals));
 
     /* The row, its primary key and its index entries go into one batch, so they are committed together. */
     KL_TRY(kl__dml_check_files(d, NULL, in->vals));

@@ -99,6 +99,11 @@ test('buckets are rows with policies and limits', async () => {
 
   await dataOf(backend.createBucket('small', { public: false, fileSizeLimit: '0.1kb', allowedMimeTypes: ['image/*'] }));
   await fails(409, backend.createBucket('small'));
+  for (const name of ['public', 'sign', 'list']) {
+    await fails(400, backend.createBucket(name));
+    await server.root().fail(`INSERT INTO storage.buckets (id, name) VALUES ('${name}', 'x')`, undefined, /reserved/);
+    await server.root().fail(`UPDATE storage.buckets SET id = '${name}' WHERE id = 'small'`, undefined, /reserved/);
+  }
   await dataOf(backend.updateBucket('small', { public: true }));
   const b = await dataOf(backend.getBucket('small'));
   assert.deepEqual([b.owner, b.public, b.file_size_limit, b.allowed_mime_types], ['', true, 100, ['image/*']]);
