@@ -289,6 +289,7 @@ static enum kl_rc check_lost_digits(struct kl_type t, struct kl_slice text, stru
     return KL_E_TYPE;
 }
 
+/* Parses a number, and rounds it to the scale of t if t has one. */
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     (void)arena;
