@@ -190,7 +190,7 @@ export function readMessages(): Messages {
     } else {
       const f = field(macro, args);
       if (f) open!.fields.push(f);
-      else if (macro !== 'END' && macro !== 'ALIAS') throw new Error(`unexpected macro KL_${macro}`);
+      else if (macro !== 'END') throw new Error(`unexpected macro KL_${macro}`);
     }
   }
   return all;

@@ -119,7 +119,6 @@ function describeSetting({ macro, args }: Entry): string[] {
 /** Returns the paragraphs of the settings reference. */
 function settingsPage(entries: Entry[]): string[] {
   const ofKind = (kinds: string) => entries.filter(({ macro }) => new RegExp(`^KL_CONFIG_(${kinds})$`).test(macro));
-  const names = (key: string, variable: string) => [key, variable].filter(Boolean).map(code).join(', ');
   return [
     '# Settings',
     'The server reads `./server.toml`, or the file that `--config` names. A setting such as `server.port` is the\n' +
@@ -135,11 +134,6 @@ function settingsPage(entries: Entry[]): string[] {
     table(
       ['Key', 'Description'],
       ofKind('PROVIDER').map(({ args }) => [code(args[0]!), args.at(-1)!]),
-    ),
-    '## Aliases',
-    table(
-      ['Alias', 'Setting'],
-      ofKind('ALIAS').map(({ args }) => [names(args[0]!, args[1]!), code(args[2]!)]),
     ),
   ];
 }

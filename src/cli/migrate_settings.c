@@ -13,7 +13,7 @@
 
 /* Adds a setting to the JSON object `ctx`, with its line, and with its value in the format of kl_config_key.def. */
 static enum kl_rc add_setting(void *ctx, const char *path, const struct kl_toml *value) {
-    kl_auto_buf name = {0}, text = {0};
+    kl_auto_buf text = {0};
     if (value->type == KL_TOML_STRING) {
         kl_buf_slice(&text, value->text);
     } else if (value->type == KL_TOML_INTEGER) {
@@ -28,9 +28,8 @@ static enum kl_rc add_setting(void *ctx, const char *path, const struct kl_toml 
         return KL_OK;
     }
     kl_buf_putc(&text, '\0');
-    kl_config_canonical_key(path, &name);
     json_object_set_new(
-        ctx, name.data, json_pack("{s:o, s:i}", "value", json_string_nocheck(text.data), "line", value->line));
+        ctx, path, json_pack("{s:o, s:i}", "value", json_string_nocheck(text.data), "line", value->line));
     return KL_OK;
 }
 

@@ -164,7 +164,7 @@ static enum kl_rc handle_ack(struct kl_watch *live, struct kl_watch_event *ret, 
     return KL_OK;
 }
 
-/* Converts an initial_data_batch message to an event, and requests the next batch unless this is the last. */
+/* Converts an initial_data_batch message to an event. */
 static enum kl_rc handle_batch(struct kl_watch *live, struct kl_watch_event *ret, struct kl_err *err) {
     json_t *control = json_object_get(live->message, "batch_control");
     ret->kind = KL_WATCH_ROWS;
@@ -178,13 +178,6 @@ static enum kl_rc handle_batch(struct kl_watch *live, struct kl_watch_event *ret
         /* Use last_seq_id as the resume position only in the last batch of initial rows. In an earlier batch it may
          * already be past rows that have not arrived. */
         live->seen = KL_MAX(live->seen, as_seq(json_object_get(control, "last_seq_id")));
-        return KL_OK;
-    }
-    json_t *next = json_pack("{s:s, s:s, s:O*}", "type", "next_batch", "subscription_id", live->id, "last_seq_id",
-        json_object_get(control, "last_seq_id"));
-    if (next != NULL) {
-        send_json(live, next, NULL); /* a send failure is detected by the next read */
-        json_decref(next);
     }
     return KL_OK;
 }

@@ -20,7 +20,7 @@
 /* ---- field descriptions of each message type ---- */
 
 enum presence { ALWAYS, MAYBE, NULLABLE };
-enum kind { NONE, CLOSED, ALIAS, TEXT, BOOL, WHOLE, PARAMS, OBJECT, LIST, JSON };
+enum kind { NONE, CLOSED, TEXT, BOOL, WHOLE, PARAMS, OBJECT, LIST, JSON };
 
 struct field {
     struct kl_slice name;
@@ -30,7 +30,6 @@ struct field {
     uint32_t max;          /* for TEXT, maximum length in bytes; 0 for no limit */
     /* for OBJECT and LIST, returns the field descriptions of the nested type */
     const struct kl_msg_shape *(*shape)(void);
-    const char *alias_of;
 };
 struct kl_msg_shape {
     size_t size;
@@ -51,7 +50,6 @@ struct kl_msg_shape {
     }
 #define FIELD(k, field, p) .name = KL_S(#field), .kind = (k), .presence = (p), .offset = offsetof(self, field)
 #define KL_CLOSED() {.kind = CLOSED},
-#define KL_ALIAS(alias, field) {.name = KL_S(#alias), .kind = ALIAS, .alias_of = #field},
 #define KL_TEXT(name, presence, doc) {FIELD(TEXT, name, presence)},
 #define KL_SHORT(name, presence, bytes, doc) {FIELD(TEXT, name, presence), .max = (bytes)},
 #define KL_BOOL(name, presence, doc) {FIELD(BOOL, name, presence)},
@@ -630,13 +628,13 @@ static enum kl_rc read_field(struct reader *r, const struct field *f, char *in) 
     }
 }
 
-/* Returns the field with this name or alias, or NULL if there is none. In that case, *ret_closed is set if the type
+/* Returns the field with this name, or NULL if there is none. In that case, *ret_closed is set if the type
  * rejects unknown fields. */
 static const struct field *find_field(const struct kl_msg_shape *shape, struct kl_slice name, bool *ret_closed) {
     for (const struct field *f = shape->fields; f->kind != NONE; f++) {
         *ret_closed |= f->kind == CLOSED;
         if (f->kind != CLOSED && kl_slice_eq(f->name, name)) {
-            return f->kind == ALIAS ? find_field(shape, kl_slice_str(f->alias_of), ret_closed) : f;
+            return f;
         }
     }
     return NULL;

@@ -17,15 +17,13 @@
 #include <unistd.h>
 
 #define ARENA_LIMIT (16u << 20)
-#define PATH_LIMIT 4096
 
 /* ---- configuration file ---- */
 
-static enum kl_rc unknown_key(struct kl_config_loader *l, const struct kl_config_origin *origin) {
-    const char *nearest = kl_config__nearest(kl_slice_str(l->path.data));
-    return kl_fail(l->err, KL_E_INVALID_INPUT, "%s:%d: unknown key %.120s%s%s%s", origin->file, origin->line,
-        l->path.data, nearest != NULL ? "; did you mean " : "", nearest != NULL ? nearest : "",
-        nearest != NULL ? "?" : "");
+static enum kl_rc unknown_key(struct kl_config_loader *l, const char *path, const struct kl_config_origin *origin) {
+    const char *nearest = kl_config__nearest(kl_slice_str(path));
+    return kl_fail(l->err, KL_E_INVALID_INPUT, "%s:%d: unknown key %.120s%s%s%s", origin->file, origin->line, path,
+        nearest != NULL ? "; did you mean " : "", nearest != NULL ? nearest : "", nearest != NULL ? "?" : "");
 }
 
 static enum kl_rc set_key(struct kl_config_loader *l, const struct kl_config_key *key, const struct kl_toml *value,
@@ -38,26 +36,11 @@ static enum kl_rc set_key(struct kl_config_loader *l, const struct kl_config_key
     return kl_config__set_toml(l, key, value, origin);
 }
 
-void kl_config_canonical_key(const char *path, struct kl_buf *out) {
-    const size_t len = strlen("authentication");
-    const bool is_renamed = strncmp(path, "authentication", len) == 0 && (path[len] == '\0' || path[len] == '.');
-    kl_buf_clear(out);
-    kl_buf_puts(out, is_renamed ? "auth" : "");
-    kl_buf_puts(out, is_renamed ? path + len : path);
-    const struct kl_config_alias *alias = kl_config__find_alias(kl_buf_view(out));
-    if (alias != NULL) {
-        kl_buf_clear(out);
-        kl_buf_puts(out, alias->target);
-    }
-    kl_buf_putc(out, '\0');
-}
-
 /* TOML callback that applies one section header or value. Fails if the key is unknown. */
 static enum kl_rc load_member(void *ctx, const char *path, const struct kl_toml *value) {
     struct kl_config_loader *l = ctx;
     struct kl_config_origin origin = {.file = l->config->file, .line = value->line};
-    kl_config_canonical_key(path, &l->path);
-    struct kl_slice name = kl_slice_str(l->path.data);
+    struct kl_slice name = kl_slice_str(path);
     const struct kl_config_key *key = kl_config__find(name);
     if (key != NULL) {
         return set_key(l, key, value, &origin);
@@ -67,11 +50,11 @@ static enum kl_rc load_member(void *ctx, const char *path, const struct kl_toml 
         return rc;
     }
     if (!kl_config__is_section(name) && !kl_config__is_provider_section(name)) {
-        return unknown_key(l, &origin);
+        return unknown_key(l, path, &origin);
     }
     if (value->type != KL_TOML_TABLE) {
         return kl_fail(l->err, KL_E_INVALID_INPUT, "%s:%d: %.120s is %s, must be a table", origin.file, origin.line,
-            l->path.data, kl_toml_type_name(value->type));
+            path, kl_toml_type_name(value->type));
     }
     return KL_OK;
 }
@@ -139,10 +122,9 @@ static void warn_if_readable(struct kl_config_loader *l) {
 
 /* ---- environment ---- */
 
-/* Applies one "NAME=value" entry of the environment, if it is a nonempty KALAMDB_* variable. If `others` is false,
- * handles only each key's primary variable. If it is true, handles all the rest, such as aliases and identity provider
- * variables, and warns about likely misspellings. */
-static enum kl_rc load_variable(struct kl_config_loader *l, const char *entry, bool others) {
+/* Applies one "NAME=value" entry of the environment, if it is a nonempty KALAMDB_* variable. Warns about a likely
+ * misspelling, and fails for a removed variable, because ignoring its value would be unsafe. */
+static enum kl_rc load_variable(struct kl_config_loader *l, const char *entry) {
     const char *equals = strchr(entry, '=');
     if (equals == NULL || equals[1] == '\0' || strncmp(entry, "KALAMDB_", 8) != 0) {
         return KL_OK;
@@ -150,35 +132,27 @@ static enum kl_rc load_variable(struct kl_config_loader *l, const char *entry, b
     struct kl_slice name = kl_slice(entry, (size_t)(equals - entry));
     const struct kl_config_key *key = kl_config__find_env(name);
     if (key != NULL) {
-        struct kl_config_origin origin = {.name = key->env};
-        return others ? KL_OK : kl_config__set_text(l, key, equals + 1, &origin);
-    }
-    if (!others) {
-        return KL_OK;
+        return kl_config__set_text(l, key, equals + 1, &(struct kl_config_origin){.name = key->env});
     }
     enum kl_rc rc = kl_config__provider_variable(l, name, equals + 1);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    const struct kl_config_alias *alias = kl_config__find_alias_env(name);
-    if (alias != NULL) {
-        struct kl_config_origin origin = {.name = alias->env};
-        return kl_config__set_text(l, kl_config__find(kl_slice_str(alias->target)), equals + 1, &origin);
+    const char *replacement = kl_config__replacement_env(name), *nearest = kl_config__nearest_env(name);
+    if (replacement != NULL) {
+        kl_fail(l->err, KL_E_INVALID_INPUT, "environment variable %.*s was removed", KL_FMT(name));
+        kl_err_hint(l->err, "Set %s instead.", replacement);
+        return KL_E_INVALID_INPUT;
     }
-    const char *nearest = kl_config__nearest_env(name);
     if (nearest != NULL) {
         kl_config__warn(l, "unknown environment variable %.*s; did you mean %s?", KL_FMT(name), nearest);
     }
     return KL_OK;
 }
 
-/* Applies the environment in two passes, aliases first, so that a key's primary variable takes precedence regardless of
- * the order of the entries. */
 static enum kl_rc load_env(struct kl_config_loader *l, char *const *env) {
-    for (int pass = 0; env != NULL && pass < 2; pass++) {
-        for (char *const *entry = env; *entry != NULL; entry++) {
-            KL_TRY(load_variable(l, *entry, pass == 0));
-        }
+    for (char *const *entry = env; entry != NULL && *entry != NULL; entry++) {
+        KL_TRY(load_variable(l, *entry));
     }
     return KL_OK;
 }
@@ -292,9 +266,7 @@ enum kl_rc kl_config_load(const struct kl_config_source *source, struct kl_confi
     struct kl_config config = {.file = ""};
     struct kl_config_loader l = {.config = &config, .err = err};
     kl_arena_init(&config.arena, ARENA_LIMIT);
-    kl_buf_init(&l.path, PATH_LIMIT);
     enum kl_rc rc = load_layers(&l, source);
-    kl_buf_deinit(&l.path);
     if (rc != KL_OK) {
         kl_config_deinit(&config);
         return rc;

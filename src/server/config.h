@@ -92,9 +92,6 @@ struct kl_config_key {
 };
 /* Returns the static array of the keys that have a field in struct kl_config, in the order of api/config.def. */
 const struct kl_config_key *kl_config_keys(size_t *ret_count);
-/* Replaces the contents of `out` with the NUL-terminated name for which a key or section of a file stands. Resolves
- * aliases, and [authentication], which means [auth]. */
-void kl_config_canonical_key(const char *path, struct kl_buf *out);
 /* Size of a buffer for the full name of an identity provider's key. */
 #define KL_CONFIG_KEY_MAX 96
 /* Enumerates the keys of all identity providers in `c`. Stores key number `index`, counted from 0, in *ret, or returns

@@ -117,8 +117,6 @@ void kl_config_help(struct kl_buf *out) {
     for (size_t i = 0; i < count; i++) {
         help_variable(out, keys[i].env, keys[i].key);
     }
-#define KL_CONFIG_ALIAS(key, env, target) help_variable(out, env, target);
-#include "../../api/config.def"
     kl_buf_puts(out, "\nKeys of the configuration file and their defaults (see docs/server.toml.example):\n");
     for (size_t i = 0; i < count; i++) {
         kl_buf_printf(out, "  %-48s %s\n", keys[i].key, keys[i].def[0] != '\0' ? keys[i].def : "\"\"");

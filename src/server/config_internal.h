@@ -13,13 +13,6 @@ struct kl_config_origin {
     const char *name;
 };
 
-/* Another name for a key. */
-struct kl_config_alias {
-    const char *key;    /* "" if the alias is only an environment variable */
-    const char *env;    /* environment variable, or "" if there is none */
-    const char *target; /* key that the alias sets */
-};
-
 enum {
 #define KL_CONFIG_INT(key, field, def, min, max, env, doc) KL_CONFIG_AT_##field,
 #define KL_CONFIG_BOOL(key, field, def, env, doc) KL_CONFIG_AT_##field,
@@ -34,21 +27,18 @@ enum {
 struct kl_config_loader {
     struct kl_config *config;
     struct kl_config_origin origins[KL_CONFIG_AT_COUNT]; /* where the current value of each key was set */
-    struct kl_buf path;                                  /* dotted name of the key that is being loaded */
     size_t warnings_cap;
     struct kl_err *err;
 };
 
 /* ---- config_table.c ---- */
-/* Returns the key with this name, or NULL. Does not resolve aliases. */
+/* Returns the key with this name, or NULL. */
 const struct kl_config_key *kl_config__find(struct kl_slice key);
-/* Returns the key that the environment variable `name` sets, or NULL. Does not resolve aliases. */
+/* Returns the key that the environment variable `name` sets, or NULL. */
 const struct kl_config_key *kl_config__find_env(struct kl_slice name);
-/* Returns the alias with this name, or NULL. */
-const struct kl_config_alias *kl_config__find_alias(struct kl_slice key);
-/* Returns the alias for the environment variable `name`, or NULL. */
-const struct kl_config_alias *kl_config__find_alias_env(struct kl_slice name);
-/* Returns true if `path` is a section, which means that a key or an alias starts with `path` and a dot. */
+/* Returns the variable that has replaced the environment variable `name`, or NULL. */
+const char *kl_config__replacement_env(struct kl_slice name);
+/* Returns true if `path` is a section, which means that a key starts with `path` and a dot. */
 bool kl_config__is_section(struct kl_slice path);
 /* Returns the name of the supported key that is most similar to `key`, or NULL if none is close enough to suggest. */
 const char *kl_config__nearest(struct kl_slice key);

@@ -19,9 +19,11 @@ static const struct kl_config_key keys[] = {
 #include "../../api/config.def"
 };
 
-static const struct kl_config_alias aliases[] = {
-#define KL_CONFIG_ALIAS(key, env, target) {key, env, target},
-#include "../../api/config.def"
+/* The variables of earlier releases, with their replacements. Unlike an unknown key, an unknown variable is ignored. */
+static const char *const removed_variables[][2] = {
+    {"KALAMDB_VISIBILITY_TIMEOUT_SECS", "KALAMDB_TOPIC_VISIBILITY_TIMEOUT_SECS"},
+    {"KALAMDB_TRUSTED_PROXY_RANGES", "KALAMDB_SECURITY_TRUSTED_PROXY_RANGES"},
+    {"KALAMDB_CLUSTER_NODE_ID", "KALAMDB_NODE_ID"},
 };
 
 const struct kl_config_key *kl_config_keys(size_t *ret_count) {
@@ -47,19 +49,10 @@ const struct kl_config_key *kl_config__find_env(struct kl_slice name) {
     return NULL;
 }
 
-const struct kl_config_alias *kl_config__find_alias(struct kl_slice key) {
-    for (size_t i = 0; i < KL_LEN(aliases); i++) {
-        if (key.len > 0 && kl_slice_eq_str(key, aliases[i].key)) {
-            return &aliases[i];
-        }
-    }
-    return NULL;
-}
-
-const struct kl_config_alias *kl_config__find_alias_env(struct kl_slice name) {
-    for (size_t i = 0; i < KL_LEN(aliases); i++) {
-        if (name.len > 0 && kl_slice_eq_str(name, aliases[i].env)) {
-            return &aliases[i];
+const char *kl_config__replacement_env(struct kl_slice name) {
+    for (size_t i = 0; i < KL_LEN(removed_variables); i++) {
+        if (kl_slice_eq_str(name, removed_variables[i][0])) {
+            return removed_variables[i][1];
         }
     }
     return NULL;
@@ -74,11 +67,6 @@ static bool begins_with(const char *key, struct kl_slice path) {
 bool kl_config__is_section(struct kl_slice path) {
     for (size_t i = 0; i < KL_LEN(keys); i++) {
         if (begins_with(keys[i].key, path)) {
-            return true;
-        }
-    }
-    for (size_t i = 0; i < KL_LEN(aliases); i++) {
-        if (begins_with(aliases[i].key, path)) {
             return true;
         }
     }

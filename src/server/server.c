@@ -39,6 +39,7 @@
 /* Storage quota of accounts created by sign-up, unless limits.user_storage_bytes is set. */
 #define SIGNUP_STORAGE_BYTES ((uint64_t)1 << 30)
 #define MIN_PASSWORD 8
+#define SUPABASE_SESSION_DAYS 90
 
 /* Creates s->tokens with the configured secrets and lifetimes. */
 static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
@@ -54,7 +55,7 @@ static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
         kl_tokens_set_session_days(s->tokens, (uint32_t)c->auth_session_days);
         kl_tokens_expire_guests(s->tokens);
     } else if (c->supabase_enabled) {
-        kl_tokens_set_session_days(s->tokens, (uint32_t)c->supabase_session_days);
+        kl_tokens_set_session_days(s->tokens, SUPABASE_SESSION_DAYS);
     }
     if (c->supabase_enabled) {
         kl_tokens_enable_supabase(s->tokens, c->supabase_url);

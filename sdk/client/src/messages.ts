@@ -818,15 +818,6 @@ export interface Unsubscribe {
   subscription_id: string;
 }
 
-/** Accepted for compatibility with older clients. The server sends batches without waiting for this message. */
-export interface NextBatch {
-  type: "next_batch";
-  /** The id of the live query. */
-  subscription_id?: string;
-  /** The `last_seq_id` of the last batch received. */
-  last_seq_id?: string;
-}
-
 /** Keeps the connection alive. The server does not respond. */
 export interface Ping {
   type: "ping";
@@ -1173,17 +1164,7 @@ export interface Moving {
 }
 
 /** A WebSocket message from the client. */
-export type ClientMessage =
-  | Authenticate
-  | Subscribe
-  | Unsubscribe
-  | NextBatch
-  | Ping
-  | Sync
-  | Consume
-  | Ack
-  | Nack
-  | ReadStream;
+export type ClientMessage = Authenticate | Subscribe | Unsubscribe | Ping | Sync | Consume | Ack | Nack | ReadStream;
 
 /** A WebSocket message from the server. */
 export type ServerMessage =

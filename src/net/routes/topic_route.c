@@ -143,13 +143,10 @@ static void on_done(struct kl_topic_request *x) {
 
 /* ---- requests ---- */
 
-/* Returns how long a consume request waits for messages. Older clients always request 30 seconds regardless of their
- * configuration, and check their own deadline only between requests. A value above the maximum therefore gets the
- * default. */
+/* Returns how long a consume request waits for messages. */
 static int64_t wait_ms(const struct kl_msg_consume_request *m) {
-    bool chosen = m->timeout_seconds.present && m->timeout_seconds.value <= KL_CONSUME_WAIT_MS / 1000;
-    if (chosen) {
-        return m->timeout_seconds.value * 1000;
+    if (m->timeout_seconds.present) {
+        return KL_MIN(m->timeout_seconds.value, (int64_t)KL_CONSUME_WAIT_MS / 1000) * 1000;
     }
     return m->group_id.len > 0 ? DEFAULT_WAIT_S * 1000 : 0;
 }

@@ -617,11 +617,6 @@ static bool is_stream_read(struct kl_slice text) {
 
 /* ---- dispatch ---- */
 
-static void ignore(struct kl_net__ws *ws, const struct incoming *in) {
-    (void)ws;
-    (void)in;
-}
-
 static const struct {
     const char *type;
     void (*run)(struct kl_net__ws *ws, const struct incoming *in);
@@ -629,9 +624,7 @@ static const struct {
 } messages[] = {
     {"authenticate", on_authenticate, false}, {"subscribe", on_subscribe, true}, {"unsubscribe", on_unsubscribe, false},
     {"sync", on_sync, true}, {"consume", on_consume, true}, {"ack", on_ack, true}, {"nack", on_nack, true},
-    {"read_stream", on_read_stream, true},
-    {"next_batch", ignore, false}, /* next_batch is ignored, because batches are pushed as the socket drains */
-    {"ping", on_ping, false},      /* only shows that the client is alive */
+    {"read_stream", on_read_stream, true}, {"ping", on_ping, false}, /* only shows that the client is alive */
 };
 
 /* Calls the handler for the message's type. A message without a type is treated as `subscribe`. */

@@ -217,7 +217,7 @@ test('a recovery fills unused topics, keeps the sessions, and resumes the log at
   await source.ok("ACK n.jobs GROUP 'w' UPTO OFFSET 0");
   const backup = await schedule(source, dir);
   await source.fail(`RESTORE DATABASE FROM '${backup}'`, undefined, /needs a target/); // its log is still in memory
-  const login = await source.post('/v1/api/auth/login', { username: 'ann', password: 'a-Password-1' });
+  const login = await source.post('/v1/api/auth/login', { user: 'ann', password: 'a-Password-1' });
   const session = { authorization: `Bearer ${(await login.json()).access_token}` };
   const statusOn = async (root: Client) => (await root.post('/v1/api/sql', { sql: 'SELECT 1' }, session)).status;
   await servers[0].stop();

@@ -121,8 +121,8 @@ test('the check names the settings that differ in production, without their valu
       [dev.server.auth]
       confirm_email = false`,
     'deploy/server.toml': `storage.data_path = "/dev/null/production"
-      authentication.session_days = 30
-      logging.slow_query_threshold_ms = 1234
+      auth.session_days = 30
+      logging.slow_statement_ms = 1234
       security.cors.allowed_origins = ['https://a.example.org', 'https://b.example.org']`,
   });
   const output = await p.run('kalam migrate --check', 1);

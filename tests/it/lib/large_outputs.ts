@@ -231,7 +231,7 @@ export const exempt: Record<string, string> = {
     auth_login auth_code auth_authorize auth_exchange auth_refresh auth_logout auth_password auth_signup auth_anonymous
     auth_confirm auth_recover auth_reset auth_change_email auth_confirm_change auth_metadata auth_delete_account auth_me
     auth_setup auth_status oauth_resource oauth_server oauth_register oauth_authorize oauth_consent oauth_token
-    authenticate unsubscribe sync ack nack next_batch ping`,
+    authenticate unsubscribe sync ack nack ping`,
   'The response lists at most 1,000 offsets.': 'topic_renew',
   'The response is a file in the executable, which is sent without a copy.': 'sdk',
   'Only nodes may call it.': 'pg_upgrade mux_upgrade',

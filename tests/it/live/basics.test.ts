@@ -326,22 +326,19 @@ describe('messages', { concurrency: false }, () => {
     const tenth = String(batches[0].rows[9]._seq);
     const socket2 = await Socket.open(alice);
     for (const text of [`${tenth}`, `"${tenth}"`]) {
-      for (const name of ['from', 'from_seq_id']) {
-        const id = `r${name}${text.length}`;
-        socket2.send(
-          `{"type":"subscribe","subscription":{"id":"${id}","sql":"SELECT * FROM l.m","options":{"${name}":` +
-            `${text}}}}`,
-        );
-        await socket2.find((m) => m.subscription_id === id && m.type === 'initial_data_batch');
-        assert.deepEqual(
-          flat(
-            socket2.messages.filter((m) => m.subscription_id === id && m.type === 'initial_data_batch') as Batch[],
-          ).slice(-15),
-          // Only the last rows are compared, because a cursor sent as a number may be rounded, which repeats some rows.
-          range(10, 24),
-          text,
-        );
-      }
+      const id = `r${text.length}`;
+      socket2.send(
+        `{"type":"subscribe","subscription":{"id":"${id}","sql":"SELECT * FROM l.m","options":{"from":` + `${text}}}}`,
+      );
+      await socket2.find((m) => m.subscription_id === id && m.type === 'initial_data_batch');
+      assert.deepEqual(
+        flat(
+          socket2.messages.filter((m) => m.subscription_id === id && m.type === 'initial_data_batch') as Batch[],
+        ).slice(-15),
+        // Only the last rows are compared, because a cursor sent as a number may be rounded, which repeats some rows.
+        range(10, 24),
+        text,
+      );
     }
     // The `from` option takes precedence over `last_rows`.
     socket2.send(

@@ -155,7 +155,6 @@ describe('authentication', () => {
     const raw = await Raw.open(server.port);
     raw.json({ type: 'subscribe', subscription: { id: 's', sql: 'SELECT * FROM w.t', options: {} } });
     assert.equal((await raw.message((m) => m.type === 'error')).code, 'AUTH_REQUIRED');
-    raw.json({ type: 'next_batch', subscription_id: 's' });
     raw.json({ type: 'unsubscribe', subscription_id: 's' });
     raw.json({
       type: 'authenticate',

@@ -40,8 +40,8 @@ before(async () => {
   certify('first');
   server = await Server.start({
     config: {
-      'postgres.tls_cert': cert,
-      'postgres.tls_key': key,
+      'server.tls_cert': cert,
+      'server.tls_key': key,
       'auth.jwt_secret': SECRET,
       'postgres.max_connections_per_user': 8,
     },

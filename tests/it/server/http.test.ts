@@ -679,7 +679,7 @@ describe('auth routes', () => {
     assert.equal(payload.iss, 'kalamdb');
     assert.equal(payload.role, 'dba');
     assert.equal(payload.token_type, 'access');
-    assert.equal((await post('login', { username: 'uma', password: 'Long-Enough-7!' })).json.admin_ui_access, false);
+    assert.equal((await post('login', { user: 'uma', password: 'Long-Enough-7!' })).json.admin_ui_access, false);
   });
   test('login rejects wrong credentials and malformed requests', async () => {
     for (const body of [

@@ -195,7 +195,7 @@ test('enabling the API fills auth.users, and sessions last for session_days', as
   const server = await Server.start({
     dir: disabled.dir,
     env: clock.env,
-    config: { ...config, 'supabase.session_days': 30 },
+    config,
   });
   t.after(() => server.stop());
   assert.equal(await server.root().value('SELECT email FROM auth.users'), email);
@@ -204,7 +204,7 @@ test('enabling the API fills auth.users, and sessions last for session_days', as
   await ok(ended.auth.signOut({ scope: 'local' }));
   const guest = connect(server).auth;
   await ok(guest.signInAnonymously());
-  clock.set(29 * 24);
+  clock.set(89 * 24);
   await ok(guest.refreshSession());
   await ok(guest.updateUser({ email: 'guest@example.org' }));
   await ok(guest.updateUser({ password })); // without a password, it could not have logged in again
@@ -213,15 +213,14 @@ test('enabling the API fills auth.users, and sessions last for session_days', as
   await ok(active.auth.refreshSession());
   await fails(active.auth.updateUser({ password: newPassword }), 400, 'reauthentication_needed');
   await fails(active.auth.updateUser({ email: 'thief@example.org' }), 400, 'reauthentication_needed');
-  clock.set(31 * 24);
+  clock.set(91 * 24);
   await ok(active.auth.refreshSession());
   assert.equal(await refreshStatus(server, unused.refresh_token), 400);
 });
 
-test('auth.session_days takes precedence over supabase.session_days', async (t) => {
+test('auth.session_days replaces the default lifetime, also for guests', async (t) => {
   const clock = adjustableClock();
-  const days = { 'auth.session_days': 40, 'supabase.session_days': 30 };
-  const server = await Server.start({ env: clock.env, config: { ...config, ...days } });
+  const server = await Server.start({ env: clock.env, config: { ...config, 'auth.session_days': 40 } });
   t.after(() => server.stop());
   const createGuest = async () => (await ok(connect(server).auth.signInAnonymously())).session!.refresh_token;
   const [early, late] = [await createGuest(), await createGuest()];

@@ -121,9 +121,6 @@ static bool scripted_server(int fd, const char *request, const char *body) {
             return false;
         }
         send_gzip(fd, BATCH("{\"id\":\"1\",\"_seq\":\"100\"}", "true", "900"));
-        if (read_frame(fd, text, sizeof(text)) != KL_WS_TEXT || strstr(text, "next_batch") == NULL) {
-            return false;
-        }
         send_frame(fd, 0x01, KL_S("{\"type\":\"initial_data_batch\",\"subscription_id\":\"s1\",\"rows\":[],"));
         send_frame(fd, 0x89, KL_S("are you there"));
         send_frame(fd, 0x80, KL_S("\"batch_control\":{\"has_more\":false,\"last_seq_id\":\"150\"}}"));

@@ -1,5 +1,5 @@
 /* Tests writing messages as JSON: omitted fields, nulls, and lists that are written incrementally. Also tests request
- * fields that have aliases or constraints beyond their type. */
+ * fields that have constraints beyond their type. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -83,7 +83,7 @@ static void error_names_the_invalid_field(void **state) {
         {"{\"user\":\"u\",\"password\":null}", "\"password\" must be a string"},
         {"{\"user\":\"u\",\"password\":\"p\",\"root_password\":\"r\",\"more\":[1]}",
             "\"more\" is not a field of this request"},
-        {"{\"user\":\"u\",\"username\":\"v\",\"password\":\"p\"}", "\"user\" is specified twice"}};
+        {"{\"user\":\"u\",\"user\":\"v\",\"password\":\"p\"}", "\"user\" is specified twice"}};
     struct kl_msg_setup_request m;
     for (size_t i = 0; i < KL_LEN(wrong); i++) {
         struct kl_err err = {0};
@@ -93,11 +93,11 @@ static void error_names_the_invalid_field(void **state) {
     }
 }
 
-static void accepts_aliases_and_limits_lengths(void **state) {
+static void limits_lengths(void **state) {
     struct kl_msg_login_request m;
     struct kl_err err = {0};
     struct kl_buf text = {0};
-    assert_int_equal(read_login("{\"username\":\"u\",\"password\":\"\"}", &m, &err), KL_OK);
+    assert_int_equal(read_login("{\"user\":\"u\",\"password\":\"\"}", &m, &err), KL_OK);
     assert_true(kl_slice_eq_str(m.user, "u") && m.password.ptr && m.password.len == 0);
     for (int over = 0; over < 2; over++) {
         kl_buf_clear(&text);
@@ -120,7 +120,7 @@ static void reads_non_negative_integers(void **state) {
         struct kl_msg_subscribe_options m;
         struct kl_err err = {0};
         kl_arena_reset(&arena);
-        char *text = kl_arena_printf(&arena, "{\"from_seq_id\":%s}", cases[i].json);
+        char *text = kl_arena_printf(&arena, "{\"from\":%s}", cases[i].json);
         enum kl_rc rc = kl_msg_read(kl_msg_shape_subscribe_options(), text, strlen(text), &arena, &m, &err);
         assert_int_equal(rc, cases[i].value < 0 ? KL_E_INVALID_INPUT : KL_OK);
         assert_int_equal(m.from.present, cases[i].value >= 0);
@@ -135,7 +135,7 @@ int main(void) {
         cmocka_unit_test(writes_lists_in_parts),
         cmocka_unit_test(puts_an_event_into_a_message),
         cmocka_unit_test(error_names_the_invalid_field),
-        cmocka_unit_test(accepts_aliases_and_limits_lengths),
+        cmocka_unit_test(limits_lengths),
         cmocka_unit_test(reads_non_negative_integers),
     };
     kl_arena_init(&arena, 0);

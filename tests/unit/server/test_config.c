@@ -142,11 +142,11 @@ static void test_enum_order(void **state) {
 
 /* Checks that the environment overrides the file, and that the command line overrides both. */
 static void test_layers(void **state) {
-    char *env[] = {"PATH=/bin", "KALAMDB_SERVER_PORT=9001", "KALAMDB_TRUSTED_PROXY_RANGES=::1",
+    char *env[] = {"PATH=/bin", "KALAMDB_SERVER_PORT=9001",
         "KALAMDB_JWT_EXPIRY_HOURS=", "KALAMDB_SECURITY_TRUSTED_PROXY_RANGES= 10.0.0.0/8 ,192.168.1.1",
         "KALAMDB_COOKIE_SECURE=No", NULL};
     struct kl_config_source source = {.file = FILE_PATH, .env = env, .data_dir = "/tmp/d"};
-    static const char toml[] = "[server]\nhost = '127.0.0.2'\nport = 9000\n[authentication]\njwt_expiry_hours = 5\n"
+    static const char toml[] = "[server]\nhost = '127.0.0.2'\nport = 9000\n[auth]\njwt_expiry_hours = 5\n"
                                "[security]\ntrusted_proxy_ranges = ['1.2.3.4']\ncors.allowed_origins = ['*', "
                                "'https://a.example:444']\n";
     struct kl_config c;
@@ -200,8 +200,9 @@ static void test_invalid_file(void **state) {
     expect_error("[logging]\nlog_to_console = 'yes'", NULL, "must be a boolean", ":2");
     expect_error("[security.cors]\nallowed_origins = 'x'", NULL, "must be an array", "");
     expect_error("[security.cors]\nallowed_origins = [1]", NULL, "expected a quoted string in the array", "line 2");
-    expect_error("[auth]\njwt_expiry_hours = 1\n[authentication]\njwt_expiry_hours = 2", NULL,
-        ":4: auth.jwt_expiry_hours", "line 2");
+    expect_error("[supabase]\nsession_days = 1", NULL, "unknown key supabase.session_days", "auth.session_days");
+    expect_error("[postgres]\ntls_cert = 'a'", NULL, "unknown key postgres.tls_cert", "server.tls_cert");
+    expect_error(NULL, (char *[]){"KALAMDB_CLUSTER_NODE_ID=2", NULL}, "KALAMDB_CLUSTER_NODE_ID", "was removed");
     expect_error("[server\nport = 1", NULL, "test_config.toml: line 1, column 8", "']'");
     expect_error("storage.data_path = \"a\\nb\"", NULL, "storage.data_path", "control characters");
     expect_error("[[cluster.peers]]\nnode_id = 2", NULL, "cluster.peers", "must be an array");
@@ -223,8 +224,8 @@ static void test_invalid_variables(void **state) {
         NULL, (char *[]){"KALAMDB_COOKIE_SECURE=maybe", NULL}, "KALAMDB_COOKIE_SECURE", "true, 1, yes, false, 0 or no");
     expect_error(NULL, (char *[]){"KALAMDB_LOG_LEVEL=INFO", NULL}, "KALAMDB_LOG_LEVEL", "one of");
     expect_error(NULL, (char *[]){"KALAMDB_NODE_ID=0", NULL}, "KALAMDB_NODE_ID", "from 1 to 1023");
-    expect_error(
-        NULL, (char *[]){"KALAMDB_TRUSTED_PROXY_RANGES=10.0.0.0/33", NULL}, "KALAMDB_TRUSTED_PROXY_RANGES", "CIDR");
+    expect_error(NULL, (char *[]){"KALAMDB_SECURITY_TRUSTED_PROXY_RANGES=10.0.0.0/33", NULL},
+        "KALAMDB_SECURITY_TRUSTED_PROXY_RANGES", "CIDR");
     /* an invalid value in the file is an error even if a variable overrides it */
     expect_error("[server]\nport = -1", (char *[]){"KALAMDB_SERVER_PORT=80", NULL}, ":2: server.port", "");
 }
@@ -455,7 +456,7 @@ static void test_help_is_complete(void **state) {
         assert_non_null(strstr(b.data, keys[i].key));
         assert_non_null(strstr(b.data, keys[i].env));
     }
-    assert_non_null(strstr(b.data, "  KALAMDB_TRUSTED_PROXY_RANGES"));
+    assert_non_null(strstr(b.data, "  KALAMDB_SECURITY_TRUSTED_PROXY_RANGES"));
     assert_non_null(strstr(b.data, "  KALAMDB_CLUSTER_PEERS"));
     assert_non_null(strstr(b.data, "--listen"));
     kl_buf_deinit(&b);
