@@ -209,8 +209,6 @@ static bool bind_queries(struct kl_cli *cli, struct kl_types_query *queries, siz
     return kl_project__ok(cli, rc, &err) && n_invalid == 0;
 }
 
-static bool needs_list(const struct kl_project *project) { return kl_project__is_listed(project) || project->has_list; }
-
 /* Reads the definitions of the running `kalam dev` into *ret, which stays NULL if there is none. */
 static bool read_development(struct kl_cli *cli, json_t **ret) {
     kl_autofree char *url = kl_project__dev_url(".");
@@ -239,7 +237,7 @@ static bool check_server(struct kl_cli *cli, const struct kl_project *project, c
     bool ok = check_operations(cli, &files);
     ok &= development == NULL || kl_migrate__check_drift(cli, development);
     ok &= bind_queries(cli, queries.all, queries.n, project->namespace_id) && kl_project__refresh_types(cli, project);
-    if (needs_list(project)) {
+    if (kl_project__is_listed(project)) {
         const struct kl_allow_options options = {.n_migrations = SIZE_MAX, .is_quiet = true};
         ok &= kl_request_list_check(list, cli);
         ok &= kl_migrate__allow(cli, kl_buf_view(&list->text), &options);
@@ -273,9 +271,10 @@ bool kl_migrate__check(struct kl_cli *cli, const struct kl_project *project) {
     json_auto_t *development = NULL;
     struct kl_err err = {0};
     const bool has_equal_settings = kl_migrate__check_settings(cli, project);
-    bool ok = (!needs_list(project) || kl_project__ok(cli, kl_request_list_init(&list, project, &err), &err)) &&
-              read_development(cli, &development) && kl_local_server_start(&server, cli, project, NULL) &&
-              check_server(cli, project, &server, &list, development);
+    bool ok =
+        (!kl_project__is_listed(project) || kl_project__ok(cli, kl_request_list_init(&list, project, &err), &err)) &&
+        read_development(cli, &development) && kl_local_server_start(&server, cli, project, NULL) &&
+        check_server(cli, project, &server, &list, development);
     kl_local_server_stop(&server);
     return ok && has_equal_settings;
 }

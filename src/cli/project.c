@@ -184,10 +184,9 @@ static void project_deinit(struct kl_project *p) {
 }
 
 static bool load(struct kl_cli *cli, const char *dir, struct kl_project *project) {
-    kl_autofree char *path = kl_xprintf("%s/" PROJECT_FILE, dir), *list = kl_xprintf("%s/" KL_ALLOW_FILE, dir);
+    kl_autofree char *path = kl_xprintf("%s/" PROJECT_FILE, dir);
     kl_auto_buf text = {0};
     struct kl_err err = {0};
-    project->has_list = kl_path_exists(list);
     bool ok = kl_file_read(path, KL_TOML_MAX_BYTES, &text, &err) == KL_OK &&
               kl_toml_parse(kl_buf_view(&text), visit_key, &(struct loader){project, &err}, &err) == KL_OK;
     return ok || kl_project__fail(cli, NULL, PROJECT_FILE ": %s", err.msg);

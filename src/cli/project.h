@@ -21,17 +21,16 @@ struct kl_project {
     json_t *services;      /* array of account names */
     json_t *query_files;   /* array of the paths in queries.allowed, or NULL without that key */
     json_t *patterns;      /* array of the glob patterns in queries.browser and queries.backend */
-    bool has_list;         /* KL_ALLOW_FILE exists */
     char *seed, *app_url;  /* NULL if not set */
     char *namespace_id;    /* the namespace of the page's client, or NULL */
     char *user_statements; /* the value of server.security.user_statements, or NULL */
     struct kl_buf server;  /* the [server] and [dev.server] tables, as a configuration file for the server */
     struct kl_buf shared;  /* only the [server] tables, whose values production must have too */
 };
-/* Returns true if the project's users can run only listed statements. A project of version 0.1 has only the list. */
+/* Returns true if the project's users can run only listed statements. */
 static inline bool kl_project__is_listed(const struct kl_project *project) {
     const char *mode = project->user_statements;
-    if (project->query_files != NULL || project->has_list) {
+    if (project->query_files != NULL) {
         return mode == NULL || strcmp(mode, "any") != 0;
     }
     return mode != NULL && strcmp(mode, "listed") == 0;

@@ -17,9 +17,6 @@
 #define NAME_MAX_BYTES 40 /* leaves space for the prefix and the hash within the limit on identifiers */
 #define KEY_HINT                                                                                                       \
     "Export each query as a constant, and name those files under [queries]: allowed = [\"src/queries.ts\"]."
-#define UPGRADE_HINT                                                                                                   \
-    "Move each query to an exported constant in a .ts, .js or .py file. Write the LIMIT of a sorted watch as a "       \
-    "parameter. Add allowed = [\"FILE\"] under [queries], and run \"kalam allow\"."
 
 /* ---- entries ---- */
 
@@ -107,9 +104,8 @@ static void sort_entries(struct kl_request_list *list) {
 enum kl_rc kl_request_list_init(struct kl_request_list *list, const struct kl_project *project, struct kl_err *err) {
     *list = (struct kl_request_list){0};
     if (project->query_files == NULL) {
-        kl_fail(err, KL_E_NOT_FOUND, "kalam.toml has no key queries.allowed%s",
-            project->has_list ? ", so " KL_ALLOW_FILE " is kept, but cannot be updated or checked" : "");
-        kl_err_hint(err, "%s", project->has_list ? UPGRADE_HINT : KEY_HINT);
+        kl_fail(err, KL_E_NOT_FOUND, "kalam.toml has no key queries.allowed");
+        kl_err_hint(err, KEY_HINT);
         return KL_E_NOT_FOUND;
     }
     KL_TRY(kl_types__read(project->query_files, NULL, &list->queries, err));
