@@ -67,6 +67,10 @@ set(KL_LETTERS_DIR "${CMAKE_SOURCE_DIR}/build/deps/letters" CACHE PATH "Director
 # Programs in the build directory load DuckDB and usearch from here. Installed programs have their own directory.
 set(CMAKE_BUILD_RPATH "${KL_DUCKDB_DIR};${KL_USEARCH_DIR}")
 
+install(FILES LICENSE DESTINATION share/doc/kalamdb RENAME copyright)
+install(DIRECTORY docs/concepts docs/guides docs/operating docs/reference docs/start
+    DESTINATION share/doc/kalamdb/manual FILES_MATCHING PATTERN "*.md")
+
 add_subdirectory(src)
 enable_testing()
 add_subdirectory(tests)

@@ -51,7 +51,6 @@ make_deb() {
     ln -s kalam "$root/usr/share/bash-completion/completions/kalamdb-server"
     install -Dm 644 -t "$root/usr/share/doc/kalamdb" docs/server.toml.example docs/grafana.json \
         docs/operating/{alerts.yml,postgresql.sql}
-    install -Dm 644 LICENSE "$root/usr/share/doc/kalamdb/copyright"
     gzip -9n <CHANGELOG.md >"$root/usr/share/doc/kalamdb/changelog.gz"
     scripts/licenses.sh "$root/usr/share/doc/kalamdb"
     mkdir -p "$root/usr/share/man/man1"
@@ -116,7 +115,6 @@ install_bundle() {
     done
     patchelf --set-rpath "\$ORIGIN/../lib/kalamdb" "$root"/bin/{kalamdb-server,kalam}
 
-    install -Dm 644 LICENSE "$root/share/doc/kalamdb/copyright"
     scripts/licenses.sh "$root/share/doc/kalamdb" "${loaded[@]}" "${libraries[@]}" "${@:2}"
 }
 

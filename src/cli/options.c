@@ -22,7 +22,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "       kalam delete-user [OPTION]... USER\n"
                              "       kalam mcp [OPTION]...\n"
                              "       kalam cluster [OPTION]... [can-stop ID|transfer-leader ID|...]\n"
-                             "       kalam help [COMMAND]\n"
+                             "       kalam help [COMMAND | STATEMENT]\n"
                              "       kalam query SQL, kalam subscribe SQL, kalam connect [URL]\n"
                              "\n"
                              "Without options, kalam opens a prompt as root on the local server.\n"

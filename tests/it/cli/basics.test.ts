@@ -40,6 +40,12 @@ function kalam(args: string[], input = '', env: Record<string, string> = {}): Ru
 const lines = (text: string) => text.split('\n').filter((l) => l !== '');
 
 describe('non-interactive use', () => {
+  test('help prints the syntax of a statement, unless a command has that name', () => {
+    assert.match(kalam(['help', 'create', 'index']).out, /^CREATE .*INDEX[^]*create-index.md/);
+    assert.match(kalam(['help', 'EXPORT']).out, /^EXPORT USER DATA/);
+    assert.match(kalam(['help', 'export']).out, /^Usage: kalam export/);
+    assert.equal(kalam(['help', 'nonsense']).status, 2);
+  });
   test('--help and --version work, and invalid usage exits with code 2', () => {
     const help = kalam(['--help']);
     assert.equal(help.status, 0);
