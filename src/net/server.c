@@ -349,9 +349,7 @@ static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     return KL_OK;
 }
 
-static struct kl_limiter *limiter(uint32_t per_sec) {
-    return kl_limiter_new(&(struct kl_limiter_options){.per_sec = per_sec});
-}
+static struct kl_limiter *limiter(uint32_t per_sec) { return kl_limiter_new((struct kl_rate){.count = per_sec}); }
 
 /* Creates the budget for uploads in progress. Each user may stage at least the largest allowed file, because a file in
  * a SHARED table counts against no user's quota. */
@@ -377,7 +375,8 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, str
     n->requests = limiter(o->max_requests_per_ip_per_sec);
     n->auths = limiter(o->max_auth_per_ip_per_sec);
     n->invalid_tokens = limiter(o->max_auth_per_ip_per_sec);
-    n->signups = limiter(o->max_signups_per_ip_per_hour);
+    n->signups =
+        kl_limiter_new((struct kl_rate){.count = o->max_signups_per_ip_per_hour, .period_ns = 3600 * KL_SECOND_NS});
     n->backend_rates.queries = limiter(o->max_backend_queries_per_sec);
     n->backend_rates.prepares = limiter(o->max_backend_queries_per_sec);
     n->user_rates.queries = limiter(o->max_queries_per_sec);
@@ -548,7 +547,7 @@ static void free_loop(struct kl_net__loop *l) {
     kl_engine_loop_free(l->engine);
     free(l->transports);
     free(l->wheel);
-    free(l->planner);
+    kl_net__planner_free(l->planner);
     kl_map_deinit(&l->consumers);
     kl_map_deinit(&l->stream_reads);
     kl_map_deinit(&l->relays);

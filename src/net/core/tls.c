@@ -350,7 +350,7 @@ enum kl_rc kl_net__tls_init(struct kl_net *n, struct kl_err *err) {
     }
 
     n->tls = kl_xcalloc(1, sizeof *n->tls);
-    n->tls->handshakes = kl_limiter_new(&(struct kl_limiter_options){.per_sec = o->max_requests_per_ip_per_sec});
+    n->tls->handshakes = kl_limiter_new((struct kl_rate){.count = o->max_requests_per_ip_per_sec});
     pthread_mutex_init(&n->tls->lock, NULL);
     if (is_clustered) {
         init_client(n);

@@ -91,11 +91,10 @@ static void on_signup_done(struct kl_signup_op *op) {
 /* ---- requests ---- */
 
 /* Applies the hourly limit on requests that create an account or send an email, in addition to the login limit.
- * Responds and returns false if it is exceeded. The limiter works in seconds, so it is given a clock that runs 3,600
- * times slower. */
+ * Responds and returns false if it is exceeded. */
 static bool admit_hourly(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
-    if (r->local || kl_limiter_take(n->signups, kl_ip_limit_key(&r->ip), r->start_ns / 3600)) {
+    if (r->local || kl_limiter_take(n->signups, kl_ip_limit_key(&r->ip), r->start_ns)) {
         return true;
     }
     struct kl_err err = {0};

@@ -116,7 +116,7 @@ bool kl_net__ws_admit(struct kl_net__ws *ws, const struct kl_session *caller) {
 
 bool kl_net__ws_check_rejections(struct kl_net__ws *ws) {
     struct kl_limiter *limiter = ws->transport.loop->net->invalid_tokens;
-    if (!ws->local && kl_limiter_is_exhausted(limiter, kl_ip_limit_key(&ws->ip), kl_clock_mono_ns())) {
+    if (!ws->local && kl_clock_mono_ns() < kl_limiter_ready_ns(limiter, kl_ip_limit_key(&ws->ip))) {
         kl_net__ws_close(ws, 1013, "too many invalid tokens from this address");
         return false;
     }

@@ -90,8 +90,10 @@ struct kl_net__planning {
     struct kl_net__link link;
     int64_t spent_ns;
 };
-/* Creates the loop's scheduler. The caller frees it with free() after the loop has stopped. */
+/* Creates the loop's scheduler. The caller frees it after the loop has stopped. */
 struct kl_net__planner *kl_net__planner_new(struct kl_net__loop *l);
+/* Frees the planner. Accepts NULL. */
+void kl_net__planner_free(struct kl_net__planner *p);
 /* Runs steps while the budgets allow it. Returns true if the job is complete, and false if it continues later. */
 bool kl_net__planning_start(struct kl_net__loop *l, struct kl_net__planning *job);
 bool kl_net__planning_is_waiting(const struct kl_net__planning *job); /* Returns true if the job continues later. */
@@ -130,7 +132,7 @@ void kl_net__ws_end_reads(struct kl_net__ws *ws);
 void kl_net__ws_feed_reads(struct kl_net__ws *ws);
 
 /* ==== ws_timer.c: periodic checks of WebSockets ==== */
-struct kl_net__wheel *kl_net__wheel_new(void); /* Creates an empty timer wheel. The caller frees it with free(). */
+struct kl_net__wheel *kl_net__wheel_new(void); /* Creates an empty timer wheel. The caller frees it with kl_net__planner_free. */
 /* Starts the loop's WebSocket timer unless it is already running. */
 void kl_net__ws_start_timer(struct kl_net__loop *l);
 /* Frees the connection's login, takes ownership of `login`, which may be NULL, and updates the index by user. */

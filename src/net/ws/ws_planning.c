@@ -9,9 +9,11 @@
  *     a loop      all jobs wait, so that the loop serves other connections for at least half of its time
  *
  * Waiting jobs are ordered by start-time fair queuing. A caller that has planned little goes first, however many jobs
- * the others have. The table of callers has a fixed size. If more than SET_SIZE busy callers hash to one set, some of
- * them share a budget. */
+ * the others have. */
+#include "base/limiter.h"
 #include "net/ws/ws.h"
+
+#include <stdlib.h>
 
 #define MESSAGE_NS 500000000LL
 #define CALLER_DIVISOR 4            /* a caller can use this fraction of a loop's time */
@@ -20,15 +22,7 @@
 #define LOOP_BURST_NS 5000000LL
 #define LOOP_OVERDRAFT_NS 100000000LL /* the debt up to which a loop accepts work that cannot wait */
 #define CREDIT_NS 5000000LL           /* CPU time for which a caller that was idle goes before all busy ones */
-#define SETS 512
-#define SET_SIZE 8
-
-/* The usage of one caller. */
-struct kl_net__planning_share {
-    uint64_t caller;
-    int64_t ready_ns;   /* monotonic time from which the caller is within its budget */
-    int64_t virtual_ns; /* virtual time at which its last step ended */
-};
+#define CALLERS 4096
 
 struct kl_net__planner {
     struct kl_net__loop *loop;
@@ -38,32 +32,26 @@ struct kl_net__planner {
     int64_t ready_ns; /* monotonic time from which the loop is within its budget */
     int64_t virtual_ns;
     int64_t unscheduled_ns; /* CPU time of work that could not wait, since the last step of a job */
-    struct kl_net__planning_share trusted, shares[SETS][SET_SIZE];
+    /* Both count each caller's nanoseconds of CPU time: one on the monotonic clock, and one in virtual time. */
+    struct kl_limiter *budgets, *turns;
 };
 
-/* Returns a caller's entry. A new caller takes over the one with the oldest usage, so evictions forgive no debt. */
-static struct kl_net__planning_share *share_of(struct kl_net__planner *p, uint64_t caller) {
-    if (caller == KL_NET__TRUSTED) {
-        return &p->trusted;
-    }
-    struct kl_net__planning_share *set = p->shares[caller % SETS], *oldest = set;
-    for (size_t i = 0; i < SET_SIZE; i++) {
-        if (set[i].caller == caller) {
-            return &set[i];
-        }
-        oldest = set[i].virtual_ns < oldest->virtual_ns ? &set[i] : oldest;
-    }
-    oldest->caller = caller;
-    return oldest;
+/* Returns the monotonic time from which a caller is within its budget. */
+static int64_t ready_ns_of(struct kl_net__planner *p, uint64_t caller) {
+    return kl_limiter_ready_ns(p->budgets, kl_slice(&caller, sizeof caller));
+}
+
+/* Returns the virtual time at which a caller's last step ended. */
+static int64_t virtual_ns_of(struct kl_net__planner *p, uint64_t caller) {
+    return kl_limiter_ready_ns(p->turns, kl_slice(&caller, sizeof caller));
 }
 
 static void charge(struct kl_net__planner *p, uint64_t caller, int64_t start_ns, int64_t cpu_ns) {
-    struct kl_net__planning_share *s = share_of(p, caller);
     int64_t elapsed_ns = kl_clock_mono_ns() - start_ns;
     p->ready_ns = KL_MAX(p->ready_ns, start_ns - LOOP_DIVISOR * LOOP_BURST_NS) + LOOP_DIVISOR * elapsed_ns;
-    s->virtual_ns = KL_MAX(s->virtual_ns, p->virtual_ns - CREDIT_NS) + cpu_ns;
+    kl_limiter_charge(p->turns, kl_slice(&caller, sizeof caller), cpu_ns, p->virtual_ns);
     if (caller != KL_NET__TRUSTED) {
-        s->ready_ns = KL_MAX(s->ready_ns, start_ns - CALLER_DIVISOR * CALLER_BURST_NS) + CALLER_DIVISOR * cpu_ns;
+        kl_limiter_charge(p->budgets, kl_slice(&caller, sizeof caller), cpu_ns, start_ns);
     }
 }
 
@@ -77,7 +65,7 @@ bool kl_net__planning_allows(struct kl_net__loop *l, uint64_t caller) {
     int64_t now_ns = kl_clock_mono_ns();
     bool starves_jobs = p->waiting.next != &p->waiting && p->unscheduled_ns > LOOP_OVERDRAFT_NS / LOOP_DIVISOR;
     return caller == KL_NET__TRUSTED ||
-           (share_of(p, caller)->ready_ns <= now_ns && p->ready_ns <= now_ns + LOOP_OVERDRAFT_NS && !starves_jobs);
+           (ready_ns_of(p, caller) <= now_ns && p->ready_ns <= now_ns + LOOP_OVERDRAFT_NS && !starves_jobs);
 }
 
 enum kl_rc kl_net__planning_check(const struct kl_net__planning *job, struct kl_err *err) {
@@ -116,13 +104,17 @@ static struct kl_net__planning *choose_job(struct kl_net__planner *p, int64_t no
     int64_t least_ns = INT64_MAX, ready_ns = INT64_MAX;
     for (struct kl_net__link *at = p->waiting.next; at != &p->waiting; at = at->next) {
         struct kl_net__planning *job = KL_CONTAINER_OF(at, struct kl_net__planning, link);
-        const struct kl_net__planning_share *s = share_of(p, job->caller);
-        if (s->ready_ns > now_ns) {
-            ready_ns = KL_MIN(ready_ns, s->ready_ns);
-        } else if (s->virtual_ns <= p->virtual_ns) {
+        const int64_t caller_ready_ns = ready_ns_of(p, job->caller);
+        if (caller_ready_ns > now_ns) {
+            ready_ns = KL_MIN(ready_ns, caller_ready_ns);
+            continue;
+        }
+        const int64_t virtual_ns = virtual_ns_of(p, job->caller);
+        if (virtual_ns <= p->virtual_ns) {
             return job;
-        } else if (s->virtual_ns < least_ns) {
-            least_ns = s->virtual_ns;
+        }
+        if (virtual_ns < least_ns) {
+            least_ns = virtual_ns;
             best = job;
         }
     }
@@ -160,16 +152,16 @@ static void on_timer(struct kl_task *t) {
 
 bool kl_net__planning_start(struct kl_net__loop *l, struct kl_net__planning *job) {
     struct kl_net__planner *p = l->planner;
-    const struct kl_net__planning_share *s = share_of(p, job->caller);
     int64_t now_ns = kl_clock_mono_ns();
-    for (; p->waiting.next == &p->waiting && KL_MAX(p->ready_ns, s->ready_ns) <= now_ns; now_ns = kl_clock_mono_ns()) {
-        p->virtual_ns = KL_MAX(p->virtual_ns, s->virtual_ns);
+    for (; p->waiting.next == &p->waiting && KL_MAX(p->ready_ns, ready_ns_of(p, job->caller)) <= now_ns;
+         now_ns = kl_clock_mono_ns()) {
+        p->virtual_ns = KL_MAX(p->virtual_ns, virtual_ns_of(p, job->caller));
         if (!run_step(p, job, now_ns)) {
             return true;
         }
     }
     kl_net__list_add(&p->waiting, &job->link);
-    wake_at(p, KL_MAX(now_ns, s->ready_ns));
+    wake_at(p, KL_MAX(now_ns, ready_ns_of(p, job->caller)));
     return false;
 }
 
@@ -186,7 +178,18 @@ void kl_net__planning_cancel(struct kl_net__planning *job) {
 struct kl_net__planner *kl_net__planner_new(struct kl_net__loop *l) {
     struct kl_net__planner *p = kl_xcalloc(1, sizeof *p);
     p->loop = l;
+    p->budgets =
+        kl_limiter_new((struct kl_rate){CALLER_BURST_NS, CALLER_DIVISOR * CALLER_BURST_NS, KL_ANY_DEBT, CALLERS});
+    p->turns = kl_limiter_new((struct kl_rate){CREDIT_NS, CREDIT_NS, KL_ANY_DEBT, CALLERS});
     p->timer.task.run = on_timer;
     kl_net__list_init(&p->waiting);
     return p;
+}
+
+void kl_net__planner_free(struct kl_net__planner *p) {
+    if (p != NULL) {
+        kl_limiter_free(p->budgets);
+        kl_limiter_free(p->turns);
+        free(p);
+    }
 }

@@ -103,7 +103,7 @@ struct kl__channels *kl__channels_new(void) {
     struct kl__channels *all = kl_xcalloc(1, sizeof(*all));
     pthread_mutex_init(&all->lock, NULL);
     kl_map_init(&all->accounts);
-    all->senders = kl_limiter_new(&(struct kl_limiter_options){.per_sec = UNITS_PER_SEC, .debt_s = DEBT_S});
+    all->senders = kl_limiter_new((struct kl_rate){.count = UNITS_PER_SEC, .debt_ns = DEBT_S * KL_SECOND_NS});
     return all;
 }
 

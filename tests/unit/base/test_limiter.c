@@ -12,7 +12,7 @@
 #define SECOND 1000000000LL
 
 static struct kl_limiter *new_limiter(uint32_t per_sec, size_t keys) {
-    return kl_limiter_new(&(struct kl_limiter_options){.per_sec = per_sec, .keys = keys});
+    return kl_limiter_new((struct kl_rate){.count = per_sec, .keys = keys});
 }
 
 static unsigned count_allowed(struct kl_limiter *l, const char *key, unsigned tries, int64_t now) {
@@ -42,6 +42,15 @@ static void a_burst_then_a_steady_rate(void **state) {
     kl_limiter_free(l);
 }
 
+static void a_count_per_hour(void **state) {
+    struct kl_limiter *l = kl_limiter_new((struct kl_rate){.count = 4, .period_ns = 3600 * SECOND});
+    assert_int_equal(count_allowed(l, "a", 5, SECOND), 4);
+    assert_int_equal(kl_limiter_ready_ns(l, KL_S("a")), 901 * SECOND);
+    assert_int_equal(count_allowed(l, "a", 5, 900 * SECOND), 0);
+    assert_int_equal(count_allowed(l, "a", 5, 901 * SECOND), 1);
+    kl_limiter_free(l);
+}
+
 static void a_charge_delays_for_at_most_a_second(void **state) {
     struct kl_limiter *l = new_limiter(10, 0);
     kl_limiter_charge(l, KL_S("a"), 7, SECOND);
@@ -66,8 +75,8 @@ static void clock_stops_or_steps_back(void **state) {
     struct kl_limiter *l = new_limiter(3, 0);
     assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 3);
     assert_int_equal(count_allowed(l, "a", 5, 9 * SECOND), 0);
-    /* After the clock steps back, at worst one second's allowance is granted twice. */
-    assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 3);
+    assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 0);
+    assert_int_equal(count_allowed(l, "a", 5, 11 * SECOND), 3);
     kl_limiter_free(l);
 }
 
@@ -96,6 +105,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(zero_is_no_limit),
         cmocka_unit_test(a_burst_then_a_steady_rate),
+        cmocka_unit_test(a_count_per_hour),
         cmocka_unit_test(a_charge_delays_for_at_most_a_second),
         cmocka_unit_test(no_more_than_the_rate_over_time),
         cmocka_unit_test(clock_stops_or_steps_back),
