@@ -244,7 +244,11 @@ const PROBES: Record<string, Probe[]> = {
     sql('CREATE_INDEX', 'CREATE INDEX ON app.wide (id)'),
   ],
   'Drop, rename or rewrite columns of USER tables, or rename such tables': [
-    sql('ALTER_TABLE', "ALTER TABLE app.notes ALTER COLUMN secret TYPE TEXT USING 'x' || id", noBackfill('notes')),
+    sql(
+      'ALTER_TABLE',
+      "ALTER TABLE app.notes ALTER COLUMN secret TYPE TEXT USING 'x' || id DISCARD HISTORY",
+      noBackfill('notes'),
+    ),
     sql('ALTER_TABLE', 'ALTER TABLE app.{n} DROP COLUMN v', scratch),
     sql('ALTER_TABLE', 'ALTER TABLE app.{n} ALTER COLUMN v TYPE TEXT', scratch),
     sql('ALTER_TABLE', 'ALTER TABLE app.{n} RENAME COLUMN v TO w', scratch),
@@ -453,7 +457,7 @@ class World {
       ALTER TABLE app.invoices FORCE ROW LEVEL SECURITY;
       CREATE SHARED TABLE dba.ledger (id INT PRIMARY KEY, secret TEXT DEFAULT '${canary}');
       CREATE TOPIC app.wake;
-      CREATE TOPIC app.events; ALTER TOPIC app.events ADD SOURCE app.notes ON INSERT;
+      CREATE TOPIC app.events; ALTER TOPIC app.events ADD SOURCE app.notes ON INSERT WITH (causes = 'write');
       CREATE TOPIC app.post_feed; ALTER TOPIC app.post_feed ADD SOURCE app.posts ON INSERT;
       CREATE TOPIC app.invoice_feed; ALTER TOPIC app.invoice_feed ADD SOURCE app.invoices ON INSERT;
       CREATE USER 'acme-ann';

@@ -143,7 +143,7 @@ describe('authentication', () => {
       Nack: { type: 'nack', id: 'c', offset: 0 },
       ReadStream: { type: 'read_stream', subscription_id: 'r', url: '/v1/streams/log', token: user.token },
     };
-    const withoutUser = ['Authenticate', 'Unsubscribe', 'NextBatch', 'Ping'];
+    const withoutUser = ['Authenticate', 'Unsubscribe', 'Ping'];
     assert.deepEqual([...Object.keys(messages), ...withoutUser].sort(), readMessages().fromClient.sort());
     for (const [name, message] of Object.entries(messages)) {
       const raw = await Raw.open(server.port);
