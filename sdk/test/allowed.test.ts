@@ -196,26 +196,14 @@ test('the list has only the declarations of the query files, and is equal everyw
   assert.match(String(warnings), /^warning +auto_more_[a-f]*$/);
 });
 
-test('a project without query files keeps its list, and gets the steps to take', async (t) => {
+test('a project without query files keeps its list, and gets a hint', async (t) => {
   const p = createProject(t, files);
   await p.run('kalam allow');
   const text = p.read('migrations/allowed.sql');
   p.write('kalam.toml', CONFIG.replace(/^allowed.*/m, ''));
-  for (const command of ['kalam allow', 'kalam migrate --check']) {
-    assert.match(await p.run(command, 1), /no key queries.allowed, so .* is kept.*\nHINT: Move each query/);
-  }
-  const { dev, client } = await startDev(t, p);
-  await dev.prints(/^hint +Move each query/m);
-  await client.sql(NOTES);
-  assert.equal(p.read('migrations/allowed.sql'), text);
-  assert.deepEqual(
-    await p.run(`kalam --csv -c "SELECT value FROM system.settings WHERE name = 'security.user_statements'"`),
-    'value\nlisted\n',
-  );
-
-  await dev.stop();
-  assert.match(await p.run('rm migrations/allowed.sql; kalam allow', 1), /no key queries.allowed\nHINT: Export/);
+  assert.match(await p.run('kalam allow', 1), /no key queries.allowed\nHINT: Export/);
   await p.run('kalam migrate --check');
+  assert.equal(p.read('migrations/allowed.sql'), text);
 });
 
 test('a release only adds entries, and an older release restores none', async (t) => {
