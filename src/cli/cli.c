@@ -142,32 +142,17 @@ static int run(struct kl_cli *cli) {
 }
 
 /* Prints the help for a command, which may be NULL, and returns the exit code. */
-static int print_help(const char *command) {
+static int print_help(const struct kl_cli_options *o) {
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf text = {0};
-    kl_cli__command_help(command, &text);
+    if (o->statement != NULL) {
+        kl_cli__words_help(o->statement, &text);
+    } else {
+        kl_cli__command_help(o->command, &text);
+    }
     return fwrite(text.data, 1, text.len, stdout) < text.len || fflush(stdout) != 0;
 }
 
-/* Prints the syntax of the SQL statement that the words after "help" name. Returns false if they name none. */
-static bool print_statement_help(int argc, char **argv) {
-    if (argc < 3 || strcmp(argv[1], "help") != 0) {
-        return false;
-    }
-    const char *command = kl_cli__nearest_command(argv[2]);
-    kl_auto_buf words = {0}, text = {0};
-    for (int i = 2; i < argc; i++) {
-        kl_buf_printf(&words, "%s ", argv[i]);
-    }
-    if (command == NULL || strcmp(command, argv[2]) != 0) {
-        kl_cli__statement_help(kl_slice_trim(kl_buf_view(&words)), &text);
-    }
-    return text.len > 0 && fwrite(text.data, 1, text.len, stdout) == text.len;
-}
-
 int kl_cli_main(int argc, char **argv) {
-    if (print_statement_help(argc, argv)) {
-        return fflush(stdout) != 0;
-    }
     struct kl_cli cli = {.expanded = KL_CLI_AUTO};
     struct kl_err err = {0};
     setlocale(LC_ALL, "");
@@ -181,7 +166,7 @@ int kl_cli_main(int argc, char **argv) {
         return EXIT_USAGE;
     }
     if (cli.options.help) {
-        return print_help(cli.options.command);
+        return print_help(&cli.options);
     }
     if (cli.options.version) {
         return printf("kalam %s\n", KL_VERSION) < 0 || fflush(stdout) != 0;

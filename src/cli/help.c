@@ -91,3 +91,11 @@ void kl_cli__statement_help(struct kl_slice words, struct kl_buf *out) {
         }
     }
 }
+
+void kl_cli__words_help(char *const *words, struct kl_buf *out) {
+    kl_auto_buf joined = {0};
+    for (; *words != NULL; words++) {
+        kl_buf_printf(&joined, "%s ", *words);
+    }
+    kl_cli__statement_help(kl_slice_trim(kl_buf_view(&joined)), out);
+}

@@ -100,6 +100,7 @@ struct kl_cli_options {
     bool has_format_flag;    /* true if --json, --jsonl or --csv was specified */
     enum kl_cli_format format;
     bool no_color, version, help;
+    char *const *statement; /* the NULL-terminated words after "help", if they name an SQL statement */
     const char *command;    /* the first argument that is not an option, or NULL */
     bool ui, mcp;           /* true if the command is `kalam ui` or `kalam mcp`, respectively */
     const char *cluster[8]; /* the word "cluster" and the arguments after it */
@@ -134,6 +135,8 @@ const char *kl_cli__nearest_command(const char *word);
 void kl_cli__command_help(const char *command, struct kl_buf *out);
 /* Appends the syntax of the statements that start with these words, such as "create index". */
 void kl_cli__statement_help(struct kl_slice words, struct kl_buf *out);
+/* Works like kl_cli__statement_help for a NULL-terminated array of words. */
+void kl_cli__words_help(char *const *words, struct kl_buf *out);
 
 /* ---- files.c: FILE('path') ---- */
 struct kl_cli_files {

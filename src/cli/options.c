@@ -983,6 +983,12 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
     if (optind < argc && o.agent.wanted && o.agent.verb == KL_TOKEN_NO_VERB) {
         return check_agent(&o, err);
     }
+    if (optind < argc && o.help && o.command == NULL) {
+        kl_auto_buf syntax = {0};
+        kl_cli__words_help(argv + optind, &syntax);
+        o.statement = syntax.len > 0 ? argv + optind : NULL;
+        optind = syntax.len > 0 ? argc : optind;
+    }
     const char *nearest = optind < argc && o.command == NULL ? kl_cli__nearest_command(argv[optind]) : NULL;
     if (nearest != NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT, "unknown command \"%s\"; did you mean \"%s\"?", argv[optind], nearest);

@@ -132,7 +132,7 @@ void kl_net__ws_end_reads(struct kl_net__ws *ws);
 void kl_net__ws_feed_reads(struct kl_net__ws *ws);
 
 /* ==== ws_timer.c: periodic checks of WebSockets ==== */
-struct kl_net__wheel *kl_net__wheel_new(void); /* Creates an empty timer wheel. The caller frees it with kl_net__planner_free. */
+struct kl_net__wheel *kl_net__wheel_new(void); /* Creates an empty timer wheel. The caller frees it with free(). */
 /* Starts the loop's WebSocket timer unless it is already running. */
 void kl_net__ws_start_timer(struct kl_net__loop *l);
 /* Frees the connection's login, takes ownership of `login`, which may be NULL, and updates the index by user. */
