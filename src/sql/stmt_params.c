@@ -175,7 +175,7 @@ static enum kl_rc convert(struct kl_typing *t, struct kl_inferred to, struct kl_
     const bool is_list = v->type == KL_T_JSON && kl_slice_starts_with(kl_val_slice(v), KL_S("["));
     if ((is_string || is_list) && (kl_pg_is_array(to.type) || kl_type_is_vector(to.type.id))) {
         *v = kl_pg_untyped_text(to.type, kl_val_slice(v));
-        return kl_timestamp_check_json(to.type, kl_val_slice(v), t->err);
+        return KL_OK;
     }
 
     /* Each use converts such a value itself, because one column's type could lose a part that another use needs. */

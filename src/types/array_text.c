@@ -7,6 +7,7 @@
 #include "types/cost.h"
 #include "types/internal.h"
 #include "types/jsonb.h"
+#include "types/timestamp_number.h"
 
 #define QUOTED_BYTE_STEPS 4 /* CPU steps charged for checking and escaping one byte of an element */
 #define ELEMENT_STEPS 40    /* CPU steps charged for parsing or printing an element, in addition to its bytes */
@@ -161,6 +162,8 @@ static enum kl_rc parse_json(struct parser *p, struct kl_slice json, unsigned de
     bool is_json = p->element.id == KL_T_JSON;
     /* Clients send a JSON value as a string that contains it, whereas a list from a Parquet file embeds it. */
     bool unquotes = !is_json || p->cast->v->type == KL_T_JSON || (p->cast->v->flags & KL_VAL_UNKNOWN);
+    /* True for a literal or a parameter, but not for a result or a table's stored expression. */
+    bool is_input = (p->cast->v->flags & (KL_VAL_UNKNOWN | KL_VAL_UTC)) == KL_VAL_UNKNOWN;
     struct kl_json_walk w;
     int32_t n = 0;
     if (depth > KL_ARRAY_MAX_DIMENSIONS || !kl_json_walk(&w, json, false)) {
@@ -173,6 +176,7 @@ static enum kl_rc parse_json(struct parser *p, struct kl_slice json, unsigned de
         KL_TRY(kl_steps_spend(ELEMENT_STEPS + item.len, p->cast->err));
         if (is_result_form(p->element.id, text, &form)) {
             KL_TRY(check_depth(p, depth));
+            KL_TRY(is_input ? kl_timestamp_check_json(p->element, text, p->cast->err) : KL_OK);
             KL_TRY(kl_val_cast(&form, p->element, KL_CAST_ASSIGN, p->cast->arena, &v, p->cast->err));
             kl_array_add(&p->out, &v);
             continue;

@@ -1,6 +1,6 @@
 /* Validates a JSON number that a client sends for a timestamp. It means microseconds since 1970, so a number of seconds
- * or milliseconds would silently become a time in early 1970. Casts do not apply this check, because they also decode
- * stored values and results. Any thread. */
+ * or milliseconds would silently become a time in early 1970. The cast of an integer omits this check, because it also
+ * decodes stored values and results. Any thread. */
 #ifndef KL_TYPES_TIMESTAMP_NUMBER_H
 #define KL_TYPES_TIMESTAMP_NUMBER_H
 

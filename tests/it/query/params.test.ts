@@ -202,6 +202,7 @@ for (const executors of ['auto', 'duckdb']) {
         ['UPDATE pa.times SET at = $1 WHERE id = 1', [1e13 - 1]],
         ['UPDATE pa.times SET list = $1 WHERE id = 1', [[[us], [ms]]]],
         ['UPDATE pa.times SET list[1] = $1 WHERE id = 1', [ms]],
+        [`UPDATE pa.times SET list = '[${ms}]' WHERE id = 1`, []],
         ['SELECT id FROM pa.times WHERE at = ANY($1)', [[ms]]],
         ['SELECT * FROM json_populate_record(NULL::pa.times, $1)', [{ list: [ms] }]],
       ];
