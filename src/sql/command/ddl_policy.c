@@ -6,6 +6,8 @@
 #include "sql/command/parse.h"
 #include "sql/depend/session_text.h"
 
+#include <ctype.h>
+
 /* Consumes a policy name. A quoted name keeps its case, because policies are often named with a whole sentence. */
 static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
     struct kl_slice name;
@@ -150,6 +152,48 @@ static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
     return KL_OK;
 }
 
+static bool is_name_char(char c) { return isalnum((unsigned char)c) || c == '_'; }
+
+/* Returns true if `text` contains `word`, other than as a part of a longer name. */
+static bool has_word(struct kl_slice text, const char *word) {
+    size_t len = strlen(word);
+    for (size_t i = 0; i + len <= text.len; i++) {
+        if (memcmp(text.ptr + i, word, len) == 0 && (i == 0 || !is_name_char(text.ptr[i - 1])) &&
+            (i + len == text.len || !is_name_char(text.ptr[i + len]))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Fails if a new condition names the column or the claim with the metadata that users choose. A string names the claim
+ * only if the condition also reads the token, with auth.jwt() or a setting request.jwt. */
+static enum kl_rc reject_user_metadata(struct kl_parser *p, struct kl_slice condition, int position) {
+    bool names_column = false, names_claim = false, reads_token = false;
+    struct kl_lexer scanner;
+    struct kl_tok t;
+    kl_sql__scan_init(&scanner, condition);
+    for (kl_sql__scan(&scanner, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&scanner, &t)) {
+        if (t.kind == KL_TOK_STRING) {
+            names_claim |= has_word(t.text, "user_metadata");
+            reads_token |= has_word(t.text, "request.jwt");
+        } else if (t.kind == KL_TOK_WORD || t.kind == KL_TOK_IDENT) {
+            names_column |= kl_slice_ieq_str(kl_sql__tok_body(&t), "raw_user_meta_data");
+            reads_token |= kl_slice_ieq_str(kl_sql__tok_body(&t), "jwt");
+        }
+    }
+    if (!names_column && !(names_claim && reads_token)) {
+        return KL_OK;
+    }
+
+    kl_fail_at(p->err, KL_E_INVALID_SQL, position, "the policy reads %s, which every user can set to any value",
+        names_column ? "raw_user_meta_data" : "user_metadata");
+    kl_err_hint(p->err,
+        "Replace it with %s, which users cannot change. If the value grants no access, read it in a function.",
+        names_column ? "raw_app_meta_data" : "app_metadata");
+    return KL_E_INVALID_SQL;
+}
+
 /* Consumes the keywords `words` and a parenthesized condition, if they are next. The condition is stored as it was
  * written, apart from qualifiers, because listings display it. */
 static enum kl_rc take_condition(struct kl_parser *p, const char *words, const char **ret) {
@@ -158,7 +202,9 @@ static enum kl_rc take_condition(struct kl_parser *p, const char *words, const c
         struct kl_parser ahead = *p;
         /* parse the condition on a copy of the parser, only so that syntax errors are reported with a position */
         KL_TRY(kl_sql__take_check(&ahead, &text));
+        int position = kl_sql__here(p);
         KL_TRY(kl_sql__take_parens(p, &text));
+        KL_TRY(reject_user_metadata(p, text, position));
         KL_TRY(kl_sql__plan_dup(p->plan, text, &text, p->err));
         *ret = text.ptr;
     }
