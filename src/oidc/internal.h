@@ -94,10 +94,21 @@ struct kl_oidc__provider {
     bool current;                        /* the last fetch succeeded */
     bool failed; /* the last fetch failed; `current` and `failed` are both false before the first fetch */
 };
+/* The settings with which some accounts got their IDs (former_accounts.c). The strings are owned. */
+struct kl_oidc__id_form {
+    char *issuer; /* without a trailing slash */
+    char *name;   /* the provider's name, or empty for derived UUIDs */
+};
 struct kl_oidc {
     struct kl_oidc_options options;
     struct kl_curl *web;
     _Atomic bool stopping;
+
+    pthread_mutex_t forms_lock; /* protects the forms until has_forms is set; held while the accounts are read */
+    bool has_forms;
+    size_t n_forms;
+    struct kl_oidc__id_form forms[8 * KL_OIDC_PROVIDERS_MAX];
+
     size_t n;
     struct kl_oidc__provider providers[];
 };

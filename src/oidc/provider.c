@@ -263,6 +263,7 @@ enum kl_rc kl_oidc_new(const struct kl_oidc_options *options, struct kl_oidc **r
     struct kl_oidc *o = kl_xcalloc(1, sizeof *o + options->n_providers * sizeof o->providers[0]);
     o->options = *options;
     o->web = kl_curl_new();
+    pthread_mutex_init(&o->forms_lock, NULL);
     while (o->n < options->n_providers) {
         struct kl_oidc__provider *p = &o->providers[o->n];
         p->oidc = o;
@@ -308,6 +309,11 @@ void kl_oidc_free(struct kl_oidc *o) {
         pthread_mutex_destroy(&p->fetching);
         pthread_mutex_destroy(&p->lock);
     }
+    for (size_t i = 0; i < o->n_forms; i++) {
+        free(o->forms[i].issuer);
+        free(o->forms[i].name);
+    }
+    pthread_mutex_destroy(&o->forms_lock);
     kl_curl_free(o->web);
     free(o);
 }

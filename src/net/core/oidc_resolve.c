@@ -10,6 +10,7 @@
 #include "net/core/internal.h"
 
 #include "modules/users/provision.h"
+#include "oidc/former_accounts.h"
 #include "oidc/link.h"
 
 #include <stdlib.h>
@@ -52,6 +53,9 @@ static void write_account(struct kl_task *t) {
     struct kl_oidc_job *job = &in->job;
     struct kl_user user;
     enum kl_rc rc = kl_oidc_new_account(&job->identity, &in->arena, &user, &job->err);
+    if (rc == KL_OK && !job->identity.has_new_email) {
+        rc = kl_oidc_check_former_accounts(in->loop->net->options.oidc, in->loop->net->options.store, job);
+    }
     if (rc == KL_OK && job->wants_profile) {
         rc = kl_oidc_add_profile(job, &user);
     }

@@ -55,3 +55,34 @@ test('client_id is used as the audience only if the token has no aud claim', asy
 test('the last of a hundred keys is accepted', async () => {
   assert.equal(await as('cem', {}, provider.keys.at(-1)).value('SELECT CURRENT_USER()'), 'p:cem');
 });
+
+test('an invalid email address is ignored', async () => {
+  assert.equal(await as('eli', { email: 'eli@example.org\r' }).value('SELECT auth.email()'), null);
+});
+
+test('a change of the settings that derive ids gives no user a second account', async (t) => {
+  const moved = await FakeProvider.start();
+  const own = await Server.start({ config: provider.settings('p') });
+  t.after(() => own.stop());
+  const login = (sub: string, by = provider) => tokenClient(own, by.token(sub)).sql('SELECT current_user');
+  async function configure(config: object) {
+    own.configure({ 'oauth.providers.p.enabled': false, ...config });
+    await own.restart();
+  }
+  const uuids = (by: FakeProvider) => ({ ...by.settings('q'), 'oauth.providers.q.uuid_ids': true });
+  assert.equal((await login('ann')).http, 200);
+
+  for (const [i, config] of [provider.settings('q'), uuids(provider)].entries()) {
+    await configure(config);
+    const { error } = await login('ann');
+    assert.match(String(error?.message), /already has the account "p:ann"/);
+    assert.match(String(error!.hint), /uuid_ids/);
+    assert.equal((await login(`new${i}`)).http, 200);
+  }
+
+  const id = (await login('new1')).results[0]!.rows![0]![0];
+  await configure(uuids(moved));
+  assert.match(String((await login('new1', moved)).error?.message), new RegExp(`account "${id}"`));
+  await own.root().ok(`ALTER USER '${id}' ADD IDENTITY 'new1' ISSUER '${moved.issuer}'`);
+  assert.deepEqual((await login('new1', moved)).results[0]!.rows, [[id]]);
+});
