@@ -104,6 +104,8 @@ struct kl_session {
     uint64_t path_version;            /* the version of `settings` when `ns` was chosen; see kl_session_has_new_path */
     const struct kl_clauses *clauses; /* the SET clauses of the innermost function that has any, or NULL */
     struct kl_slice channel_topic;    /* the result of realtime.topic(); empty outside the policies of channels */
+    bool has_set_role; /* SET ROLE has chosen the user, whose privileges apply instead of those of the actor */
+    bool lacks_user;   /* kalam.create_users is on, so USER tables are accessible only on behalf of another user */
 };
 
 /* Returns the number of the session's namespace for temporary tables, or 0 if it has none or is resolving names in a

@@ -9,6 +9,13 @@ unsigned kl_auth_policy_role(const struct kl_session *s) {
     return kl_auth_bypasses_policies(s) ? KL_POLICY_TO_SERVICE : KL_POLICY_TO_USER;
 }
 
+unsigned kl_auth_grantee(const struct kl_session *s) {
+    if (kl_auth_has_actor_privileges(s)) {
+        return s->actor_role == KL_ROLE_SERVICE ? KL_GRANTEE_SERVICE : KL_GRANTEES;
+    }
+    return kl_role_is_admin(s->role) ? KL_GRANTEES : (unsigned)__builtin_ctz(kl_auth_policy_role(s));
+}
+
 bool kl_auth_has_select_policy(const struct kl_table *t) {
     for (size_t i = 0; i < t->n_policies; i++) {
         if (t->policies[i].commands & KL_POLICY_SELECT) {
@@ -24,9 +31,8 @@ bool kl_auth_needs_no_grant(const struct kl_session *s, const struct kl_table *t
 }
 
 bool kl_auth_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col) {
-    unsigned grantee = s->role == KL_ROLE_ANONYMOUS ? KL_GRANTEE_ANONYMOUS : KL_GRANTEE_USER;
-    if (!(t->privileges.revoked[grantee] & privilege) || kl_auth_bypasses_policies(s) || kl_auth_needs_no_grant(s, t) ||
-        kl_session_delegate(s).len > 0) {
+    unsigned grantee = kl_auth_grantee(s);
+    if (grantee == KL_GRANTEES || !(t->privileges.revoked[grantee] & privilege) || kl_auth_needs_no_grant(s, t)) {
         return true;
     }
     for (size_t i = 0; col == KL_ANY_COLUMN && i < t->n_cols; i++) {
@@ -39,16 +45,31 @@ bool kl_auth_has_privilege(const struct kl_session *s, const struct kl_table *t,
 
 enum kl_rc kl_auth_need_privilege(
     const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col, struct kl_err *err) {
+    if (s->lacks_user && kl_session_delegate(s).len == 0 && kl_table_has_owners(t)) {
+        kl_fail(err, KL_E_PERMISSION_DENIED,
+            "permission denied for table %s: kalam.create_users is on, and the session has not chosen a user", t->name);
+        kl_err_hint(err, "Set kalam.as_user to the user, or kalam.users to 'all'. Run migrations on a connection "
+                         "without kalam.create_users.");
+        return KL_E_PERMISSION_DENIED;
+    }
     if (kl_auth_has_privilege(s, t, privilege, col)) {
         return KL_OK;
     }
+
     if (col >= 0) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED,
+        kl_fail(err, KL_E_PERMISSION_DENIED,
             "permission denied for table %s: the %s privilege on column \"%s\" is required", t->name,
             kl_privilege_name(privilege), t->cols[col].name);
+    } else {
+        kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for %s %s: the %s privilege is required",
+            t->type == KL_TABLE_VIEW ? "view" : "table", t->name, kl_privilege_name(privilege));
     }
-    return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for %s %s: the %s privilege is required",
-        t->type == KL_TABLE_VIEW ? "view" : "table", t->name, kl_privilege_name(privilege));
+    if (kl_auth_grantee(s) == KL_GRANTEE_SERVICE) {
+        kl_err_hint(err, "An administrator can restore the privilege with GRANT ... TO service_role.");
+    } else if (s->has_set_role) {
+        kl_err_hint(err, "SET ROLE applies the user's privileges. To keep those of the backend, set kalam.as_user.");
+    }
+    return KL_E_PERMISSION_DENIED;
 }
 
 enum kl_rc kl_auth_need_sequence(const struct kl_session *s, const struct kl_table *t, const struct kl_column *c,
@@ -73,23 +94,29 @@ enum kl_rc kl_auth_need_next_default(
 }
 
 bool kl_auth_may_execute(const struct kl_session *s, unsigned roles) {
-    return kl_role_is_admin(s->role) || s->in_definer || roles & kl_auth_policy_role(s);
+    bool is_denied = roles & KL_DENIED_TO_SERVICE && kl_auth_grantee(s) == KL_GRANTEE_SERVICE;
+    return kl_role_is_admin(s->role) || s->in_definer || (roles & kl_auth_policy_role(s) && !is_denied);
 }
 
 /* ---- namespaces ---- */
 
-bool kl_auth_has_function_usage(const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns) {
+static bool has_usage_as(const struct kl_session *s, unsigned grantee, const struct kl_cat *cat, struct kl_slice ns) {
     /* An agent's DDL is bound with the role of its user, but must not create a view of what the agent cannot name. */
-    unsigned role = s->agent != NULL ? KL_POLICY_TO_USER : kl_auth_policy_role(s);
-    if (role == KL_POLICY_TO_SERVICE || s->in_definer || s->skips_usage) {
+    grantee = s->agent != NULL ? KL_GRANTEE_USER : grantee;
+    if (grantee == KL_GRANTEES || s->in_definer || s->skips_usage) {
         return true;
     }
     const struct kl_namespace *found = kl_cat_namespace(cat, ns);
-    return found == NULL || kl_grantee_roles(found->usage) & role;
+    return found == NULL || kl_usage_roles(found->usage) & 1u << grantee;
+}
+
+bool kl_auth_has_function_usage(const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns) {
+    bool runs_as_user = kl_auth_has_actor_privileges(s) && !kl_auth_bypasses_policies(s);
+    return kl_auth_has_usage(s, cat, ns) && (!runs_as_user || has_usage_as(s, KL_GRANTEE_USER, cat, ns));
 }
 
 bool kl_auth_has_usage(const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns) {
-    return kl_auth_has_function_usage(s, cat, ns) || kl_session_delegate(s).len > 0;
+    return has_usage_as(s, kl_auth_grantee(s), cat, ns);
 }
 
 enum kl_rc kl_auth_fail_usage(struct kl_slice ns, struct kl_err *err) {

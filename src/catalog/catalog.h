@@ -217,15 +217,20 @@ enum kl_privilege {
 };
 /* The recipients of privileges. Grantee g is the bit 1 << g of a mask, which for a role is its enum kl_policy_role. */
 enum kl_grantee { KL_GRANTEE_ANONYMOUS, KL_GRANTEE_USER, KL_GRANTEE_SERVICE, KL_GRANTEE_PUBLIC, KL_GRANTEES };
-#define KL_USER_ROLES 2 /* number of leading grantees that can lack a privilege on a table or a namespace */
+#define KL_USER_ROLES 2 /* number of leading grantees that are users */
+#define KL_ROLES 3      /* number of grantees other than PUBLIC */
 #define KL_GRANTED_TO_PUBLIC (1u << KL_GRANTEE_PUBLIC)
+/* The mask of a function or a namespace also has these bits, for the roles that a REVOKE has excluded from PUBLIC. */
+#define KL_DENIED_TO(roles) ((roles) << KL_GRANTEES)
+#define KL_DENIED_TO_SERVICE KL_DENIED_TO(1u << KL_GRANTEE_SERVICE)
 /* Returns the roles (enum kl_policy_role) that a mask of grantees covers. */
 static inline unsigned kl_grantee_roles(unsigned grantees) {
-    return grantees & KL_GRANTED_TO_PUBLIC ? KL_POLICY_TO_PUBLIC : grantees;
+    unsigned granted = grantees & KL_GRANTED_TO_PUBLIC ? KL_POLICY_TO_PUBLIC : grantees & KL_POLICY_TO_PUBLIC;
+    return granted & ~(grantees >> KL_GRANTEES);
 }
 /* The privileges on a table, as bit masks of enum kl_privilege. Initially, every role has all of them. */
 struct kl_privileges {
-    uint8_t revoked[KL_USER_ROLES];        /* privileges that a role has neither initially nor through a grant */
+    uint8_t revoked[KL_ROLES];             /* privileges that a role lacks on the whole table */
     uint8_t granted[KL_GRANTEES];          /* grants on the whole table */
     uint8_t allowed, returning;            /* allowed operations (allow_list.h), and those that may return the row */
     const struct kl_column_grant *columns; /* grants on single columns */
@@ -626,7 +631,7 @@ struct kl_table_def {
     const struct kl_index_def *indexes; /* indexes and UNIQUE constraints that LIKE copies */
     size_t n_indexes;
     struct kl_included pk_included;
-    uint8_t revoked[KL_USER_ROLES], granted[KL_GRANTEES]; /* as in struct kl_privileges */
+    uint8_t revoked[KL_ROLES], granted[KL_GRANTEES]; /* as in struct kl_privileges */
     const struct kl_check_def *checks;
     size_t n_checks;
     const struct kl_foreign_key_def *foreign_keys;

@@ -21,7 +21,7 @@ static unsigned column_grants(const struct kl_table *t, size_t col, unsigned gra
 }
 
 unsigned kl_column_privileges(const struct kl_table *t, size_t col, unsigned role) {
-    KL_ASSERT(role < KL_USER_ROLES);
+    KL_ASSERT(role < KL_ROLES);
     return (column_grants(t, col, role) | column_grants(t, col, KL_GRANTEE_PUBLIC)) & t->privileges.revoked[role];
 }
 
@@ -43,6 +43,22 @@ static enum kl_rc check_columns(
                 "cannot revoke a privilege on column \"%s\" from a role that has it on all of table %s",
                 t->cols[i].name, t->qualified.ptr);
             kl_err_hint(err, "Revoke the privilege on the table, and then grant it on the other columns.");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
+/* Rejects a REVOKE from service_role if it would keep a privilege through a grant on a column to PUBLIC. */
+static enum kl_rc check_public_columns(
+    const struct kl_table *t, const struct kl_privilege_change *change, struct kl_err *err) {
+    bool spares_public =
+        change->revokes && change->grantees & KL_POLICY_TO_SERVICE && !(change->grantees & KL_GRANTED_TO_PUBLIC);
+    for (size_t i = 0; spares_public && i < t->n_cols; i++) {
+        if (column_grants(t, i, KL_GRANTEE_PUBLIC) & (change->on_table | change->on_columns[i])) {
+            kl_fail(err, KL_E_EXEC, "cannot revoke a privilege that PUBLIC has on column \"%s\" of table %s",
+                t->cols[i].name, t->qualified.ptr);
+            kl_err_hint(err, "Revoke it from PUBLIC too, and then grant it to the roles that need it.");
             return KL_E_EXEC;
         }
     }
@@ -81,12 +97,19 @@ enum kl_rc kl_catalog__change_privileges(const struct kl_table *t, const struct 
         *ret_changed |= ret->granted[g] != t->privileges.granted[g];
     }
 
-    /* Once a statement has covered a role and a privilege, only the grants decide whether the role has it. */
-    for (unsigned role = 0; role < KL_USER_ROLES; role++) {
+    /* Once a statement has covered a role of users and a privilege, only the grants decide whether the role has it. For
+     * service_role, the latest statement decides. */
+    KL_TRY(check_public_columns(t, change, err));
+    for (unsigned role = 0; role < KL_ROLES; role++) {
         ret->revoked[role] = t->privileges.revoked[role];
-        if (kl_grantee_roles(change->grantees) & 1u << role) {
+        bool follows_public = !change->revokes || role != KL_GRANTEE_SERVICE;
+        if ((follows_public ? kl_grantee_roles(change->grantees) : change->grantees) & 1u << role) {
             ret->revoked[role] |= change->on_table;
-            ret->revoked[role] &= (uint8_t) ~(ret->granted[role] | ret->granted[KL_GRANTEE_PUBLIC]);
+            if (role != KL_GRANTEE_SERVICE) {
+                ret->revoked[role] &= (uint8_t) ~(ret->granted[role] | ret->granted[KL_GRANTEE_PUBLIC]);
+            } else if (!change->revokes) {
+                ret->revoked[role] &= (uint8_t)~change->on_table;
+            }
             *ret_changed |= ret->revoked[role] != t->privileges.revoked[role];
             KL_TRY(check_columns(t, change, ret->revoked[role], err));
         }
@@ -167,9 +190,14 @@ static void put_statement(
 
 void kl_table_privileges_text(
     const struct kl_table *t, struct kl_slice name, bool only_restrictions, struct kl_buf *out) {
-    for (unsigned g = 0; g < (only_restrictions ? KL_USER_ROLES : KL_GRANTEES); g++) {
-        put_statement(true, g < KL_USER_ROLES ? t->privileges.revoked[g] : 0, name, g, out);
-        put_statement(false, only_restrictions ? 0 : t->privileges.granted[g], name, g, out);
+    /* A GRANT to PUBLIC would undo a REVOKE from service_role, so it comes first. */
+    put_statement(
+        false, only_restrictions ? 0 : t->privileges.granted[KL_GRANTEE_PUBLIC], name, KL_GRANTEE_PUBLIC, out);
+    for (unsigned g = 0; g < (only_restrictions ? KL_ROLES : KL_GRANTEES); g++) {
+        if (g < KL_ROLES) {
+            put_statement(true, t->privileges.revoked[g], name, g, out);
+            put_statement(false, only_restrictions ? 0 : t->privileges.granted[g], name, g, out);
+        }
         put_column_grant(t, name, g, KL_PRIVILEGE_INSERT, only_restrictions, out);
         put_column_grant(t, name, g, KL_PRIVILEGE_UPDATE, only_restrictions, out);
     }
@@ -209,8 +237,10 @@ void kl_sequence_privileges_text(const struct kl_table *t, struct kl_buf *out) {
     }
 
     out->failed |= names.failed;
-    for (unsigned g = 0; g < KL_GRANTEES; g++) {
-        put_sequence_statement(true, g < KL_USER_ROLES ? t->privileges.revoked[g] : 0, kl_buf_view(&names), g, out);
+    put_sequence_statement(
+        false, t->privileges.granted[KL_GRANTEE_PUBLIC], kl_buf_view(&names), KL_GRANTEE_PUBLIC, out);
+    for (unsigned g = 0; g < KL_ROLES; g++) {
+        put_sequence_statement(true, t->privileges.revoked[g], kl_buf_view(&names), g, out);
         put_sequence_statement(false, t->privileges.granted[g], kl_buf_view(&names), g, out);
     }
 }

@@ -2,8 +2,11 @@
  * transactions and backups cover them. A change creates a schema version, which invalidates plans and live queries.
  *
  * As in PostgreSQL, PUBLIC is a grantee of its own, and REVOKE removes only the grants to the grantees that it names.
- * The initial privileges on a table have no grantee, so any REVOKE that covers a role removes them. The initial EXECUTE
- * on a function belongs to PUBLIC.
+ * The initial privileges on a table have no grantee, so any REVOKE that covers a role of users removes them. The
+ * initial EXECUTE on a function belongs to PUBLIC, but a REVOKE that names a role excludes that role from it.
+ *
+ * service_role loses a privilege on a table or a namespace only through a REVOKE that names it. Such a REVOKE overrides
+ * every earlier grant, also one to PUBLIC.
  *
  * A privilege is necessary but not sufficient: the caller's role and the table's policies must allow the access too.
  * auth/privilege.h decides to whom privileges apply. Any thread. */
@@ -13,6 +16,7 @@
 #include "catalog/routine.h"
 
 #define KL_ALL_GRANTEES ((1u << KL_GRANTEES) - 1)
+#define KL_GRANTEE_BITS (KL_ALL_GRANTEES | KL_DENIED_TO(KL_POLICY_TO_PUBLIC))
 #define KL_COLUMN_PRIVILEGES (KL_PRIVILEGE_INSERT | KL_PRIVILEGE_UPDATE)
 
 struct kl_column_grant {
@@ -36,7 +40,8 @@ struct kl_privilege_change {
 const char *kl_privilege_name(unsigned privilege);
 /* Returns true if any role lacks a privilege on the table. */
 static inline bool kl_table_has_revoked(const struct kl_table *t) {
-    return t->privileges.revoked[KL_GRANTEE_ANONYMOUS] != 0 || t->privileges.revoked[KL_GRANTEE_USER] != 0;
+    const uint8_t *revoked = t->privileges.revoked;
+    return (revoked[KL_GRANTEE_ANONYMOUS] | revoked[KL_GRANTEE_USER] | revoked[KL_GRANTEE_SERVICE]) != 0;
 }
 /* Returns true if no GRANT, REVOKE or ALLOW is in effect on the table. */
 bool kl_table_has_initial_privileges(const struct kl_table *t);
@@ -50,9 +55,11 @@ void kl_table_privileges_text(
     const struct kl_table *t, struct kl_slice name, bool only_restrictions, struct kl_buf *out);
 
 /* ---- namespaces (usage.c) ---- */
-/* Returns true if a role of users lacks USAGE on the namespace. */
+/* Returns the roles (enum kl_policy_role) that have USAGE. service_role needs no grant. */
+static inline unsigned kl_usage_roles(unsigned grantees) { return kl_grantee_roles(grantees | KL_POLICY_TO_SERVICE); }
+/* Returns true if a role lacks USAGE on the namespace. */
 static inline bool kl_namespace_is_restricted(const struct kl_namespace *ns) {
-    return (kl_grantee_roles(ns->usage) | KL_POLICY_TO_SERVICE) != KL_POLICY_TO_PUBLIC;
+    return kl_usage_roles(ns->usage) != KL_POLICY_TO_PUBLIC;
 }
 /* Returns true if USAGE differs for a namespace that both snapshots have. */
 bool kl_cat_usage_differs(const struct kl_cat *a, const struct kl_cat *b);

@@ -110,11 +110,17 @@ void kl_function_properties_text(const struct kl_cat *cat, const char *ns, const
         kl_buf_puts(out, " FROM ");
         kl_policy_roles_text(f->revoked, ", ", out);
     }
-    if (f->granted != 0) {
+    if (f->granted & KL_ALL_GRANTEES) {
         kl_buf_puts(out, ";\nGRANT EXECUTE ON ");
         put_target(cat, ns, f, write_name, out);
         kl_buf_puts(out, " TO ");
-        kl_grantees_text(f->granted, out);
+        kl_grantees_text(f->granted & KL_ALL_GRANTEES, out);
+    }
+    if (f->granted > KL_ALL_GRANTEES) {
+        kl_buf_puts(out, ";\nREVOKE EXECUTE ON ");
+        put_target(cat, ns, f, write_name, out);
+        kl_buf_puts(out, " FROM ");
+        kl_grantees_text(f->granted >> KL_GRANTEES, out);
     }
     if (f->is_allowed) {
         kl_buf_puts(out, ";\n");

@@ -21,7 +21,7 @@ struct kl_function {
     const char *result;                /* normalized result type, such as "trigger"; empty for a procedure */
     const char *definition;            /* text of CREATE FUNCTION after the name */
     const char *comment;               /* text set by COMMENT ON, or NULL */
-    uint8_t granted;                   /* mask of the grantees (enum kl_grantee) to which EXECUTE has been granted */
+    uint8_t granted;                   /* mask of the grantees (enum kl_grantee) of EXECUTE, and KL_DENIED_TO */
     uint8_t revoked;                   /* roles (enum kl_policy_role) that have lost the initial EXECUTE privilege */
     bool is_allowed;                   /* set by ALLOW CALL */
     struct kl_slice allowed_arguments; /* the names that ALLOW CALL has listed, each written with kl_buf_lstr */

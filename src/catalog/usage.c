@@ -16,12 +16,12 @@ bool kl_cat_usage_differs(const struct kl_cat *a, const struct kl_cat *b) {
 enum kl_rc kl_cat_set_usage(
     struct kl_catalog *c, struct kl_slice ns, unsigned grantees, int64_t now_us, struct kl_err *err) {
     const struct kl_namespace *old;
-    KL_ASSERT(grantees <= KL_ALL_GRANTEES);
+    KL_ASSERT(grantees <= KL_GRANTEE_BITS);
     KL_TRY(kl_catalog__find_namespace(c, ns, &old, err));
     if (old->usage == grantees) {
         return KL_OK;
     }
-    bool removes_role = kl_grantee_roles(old->usage) & ~kl_grantee_roles(grantees) & ~(unsigned)KL_POLICY_TO_SERVICE;
+    bool removes_role = kl_usage_roles(old->usage) & ~kl_usage_roles(grantees);
     struct kl_catalog__ns *next =
         kl_catalog__ns_new(kl_slice_str(old->name), kl_slice_str(old->options_json), old->created_us, old->n_tables);
     kl_catalog__ns_with_objects(next, old)->pub.usage = (uint8_t)grantees;
@@ -47,8 +47,12 @@ void kl_usage_text(const struct kl_cat *cat, const struct kl_namespace *ns, stru
     if (!(ns->usage & KL_GRANTED_TO_PUBLIC)) {
         kl_buf_printf(out, "%sREVOKE USAGE ON SCHEMA \"%s\" FROM PUBLIC", out->len > 0 ? ";\n" : "", schema);
     }
-    if (ns->usage & ~KL_GRANTED_TO_PUBLIC) {
+    if (ns->usage & KL_POLICY_TO_PUBLIC) {
         kl_buf_printf(out, "%sGRANT USAGE ON SCHEMA \"%s\" TO ", out->len > 0 ? ";\n" : "", schema);
-        kl_grantees_text(ns->usage & ~KL_GRANTED_TO_PUBLIC, out);
+        kl_grantees_text(ns->usage & KL_POLICY_TO_PUBLIC, out);
+    }
+    if (ns->usage > KL_ALL_GRANTEES) {
+        kl_buf_printf(out, "%sREVOKE USAGE ON SCHEMA \"%s\" FROM ", out->len > 0 ? ";\n" : "", schema);
+        kl_grantees_text(ns->usage >> KL_GRANTEES, out);
     }
 }

@@ -716,7 +716,7 @@ static enum kl_rc keep_sequence(
 
     struct kl_table_def def = {
         .ns = kl_slice_str(t->ns), .name = kl_val_slice(&c->def.value), .type = t->type, .cols = &column, .n_cols = 1};
-    for (size_t i = 0; i < KL_USER_ROLES; i++) {
+    for (size_t i = 0; i < KL_ROLES; i++) {
         def.revoked[i] = t->privileges.revoked[i] & KL_SEQUENCE_PRIVILEGES;
     }
     for (size_t i = 0; i < KL_GRANTEES; i++) {

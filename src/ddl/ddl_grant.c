@@ -1,26 +1,45 @@
 /* Applies GRANT, REVOKE and changes of the allowed statements. All objects of a statement change in one commit. */
+#include "base/format.h"
 #include "catalog/allow_list.h"
 #include "ddl/ddl_internal.h"
 #include "sql/plan/grant.h"
 
-/* Each change_* function sets *ret_is_public if PUBLIC has one of the named privileges afterward. */
-
-static uint8_t change_grantees(uint8_t had, const struct kl_privilege_change *change) {
-    return (uint8_t)(change->revokes ? had & ~change->grantees : had | change->grantees);
+/* Returns the mask of a function or a namespace after the change. A REVOKE denies the privilege to the roles of users
+ * only if `is_initial`, which means that PUBLIC keeps it without a grant. */
+static uint8_t change_grantees(unsigned had, bool is_initial, const struct kl_privilege_change *change) {
+    if (!change->revokes) {
+        return (uint8_t)((had | change->grantees) & ~KL_DENIED_TO(kl_grantee_roles(change->grantees)));
+    }
+    unsigned denied =
+        (had >> KL_GRANTEES | change->grantees) & (is_initial ? KL_POLICY_TO_PUBLIC : KL_POLICY_TO_SERVICE);
+    return (uint8_t)((had & KL_ALL_GRANTEES & ~change->grantees) | KL_DENIED_TO(denied));
 }
 
+/* Fails while the cluster may have servers that cannot read the denials in this mask. */
+static enum kl_rc check_format(unsigned grantees, struct kl_err *err) {
+    if (grantees <= KL_ALL_GRANTEES) {
+        return KL_OK;
+    }
+    return kl_format_require(KL_FORMAT_0_3,
+        grantees & KL_DENIED_TO_SERVICE ? "REVOKE from service_role" : "REVOKE EXECUTE without PUBLIC", err);
+}
+
+/* Applies a change to a function. Like change_table and change_schema, sets *ret_is_public if a grant to PUBLIC covers
+ * a named privilege afterward. */
 static enum kl_rc change_function(
     struct kl__ddl *d, const struct kl_plan_grant *g, bool *ret_is_public, struct kl_err *err) {
     struct kl_function function = *kl_cat_function(kl__writer_current()->cat, g->name, g->signature);
-    function.granted = change_grantees(function.granted, &g->change);
     if (g->change.grantees & KL_GRANTED_TO_PUBLIC) {
         function.revoked = g->change.revokes ? KL_POLICY_TO_PUBLIC : 0;
     }
+    bool is_initial = function.revoked == 0 && !(function.granted & KL_GRANTED_TO_PUBLIC);
+    function.granted = change_grantees(function.granted, is_initial, &g->change);
+    *ret_is_public = function.granted & KL_GRANTED_TO_PUBLIC;
+    KL_TRY(check_format(function.granted, err));
     if (g->change.is_allow) {
         function.is_allowed = !g->change.revokes || g->allowed_arguments.len > 0;
         function.allowed_arguments = g->allowed_arguments;
     }
-    *ret_is_public = function.revoked == 0;
     return kl_cat_change_function(d->catalog, g->name.ns, &function, &function, kl__ddl_now_us(d->run->engine), err);
 }
 
@@ -35,11 +54,33 @@ static bool stays_insertable(const struct kl_table *t, const struct kl_privilege
     return false;
 }
 
+/* Rejects a service account's GRANT that would give service_role a privilege that it has lost on the table. */
+static enum kl_rc check_own_grant(
+    const struct kl__ddl *d, const struct kl_table *t, const struct kl_privilege_change *change, struct kl_err *err) {
+    if (change->revokes || !(kl_grantee_roles(change->grantees) & KL_POLICY_TO_SERVICE) ||
+        kl_role_is_admin(d->stmt->session.role)) {
+        return KL_OK;
+    }
+    unsigned named = change->on_table;
+    for (size_t i = 0; i < t->n_cols; i++) {
+        named |= change->on_columns[i];
+    }
+    if (named & t->privileges.revoked[KL_GRANTEE_SERVICE]) {
+        kl_fail(err, KL_E_PERMISSION_DENIED,
+            "permission denied for table %s: a service account cannot grant a privilege that service_role has lost",
+            t->name);
+        kl_err_hint(err, "Run the GRANT with the role dba or system.");
+        return KL_E_PERMISSION_DENIED;
+    }
+    return KL_OK;
+}
+
 static enum kl_rc change_table(
     struct kl__ddl *d, const struct kl_plan_grant *g, bool *ret_is_public, struct kl_err *err) {
     const struct kl_alter alter = {.op = KL_ALTER_PRIVILEGES, .privileges = &g->change};
     struct kl_slice ns = kl_slice_str(g->name.ns), name = kl_slice_str(g->name.name);
     uint32_t version;
+    KL_TRY(check_own_grant(d, kl_cat_table(kl__writer_current()->cat, ns, name), &g->change, err));
     KL_TRY(kl_cat_alter_table(d->catalog, ns, name, &alter, kl__ddl_now_us(d->run->engine), &version, err));
     const struct kl_table *t = kl_cat_table(kl_catalog_draft(d->catalog), ns, name);
     *ret_is_public = t->privileges.granted[KL_GRANTEE_PUBLIC] & g->change.on_table;
@@ -53,9 +94,22 @@ static enum kl_rc change_table(
 static enum kl_rc change_schema(
     struct kl__ddl *d, const struct kl_plan_grant *g, bool *ret_is_public, struct kl_err *err) {
     struct kl_slice ns = kl_slice_str(g->name.ns);
-    unsigned grantees = change_grantees(kl_cat_namespace(kl__writer_current()->cat, ns)->usage, &g->change);
+    unsigned grantees = change_grantees(kl_cat_namespace(kl__writer_current()->cat, ns)->usage, false, &g->change);
     *ret_is_public = grantees & KL_GRANTED_TO_PUBLIC;
     return kl_cat_set_usage(d->catalog, ns, grantees, kl__ddl_now_us(d->run->engine), err);
+}
+
+static enum kl_rc change_defaults(struct kl__ddl *d, const struct kl_plan_grant *g, struct kl_err *err) {
+    const struct kl_slice ns = kl_slice_str(g->name.ns);
+    const struct kl_default_privileges old = kl_cat_default_privileges(kl__writer_current()->cat, ns);
+    if (!g->change.revokes && g->change.grantees & KL_POLICY_TO_SERVICE &&
+        old.revoked[KL_GRANTEE_SERVICE] & g->change.on_table && !kl_role_is_admin(d->stmt->session.role)) {
+        kl_fail(err, KL_E_PERMISSION_DENIED,
+            "permission denied: a service account cannot grant a default privilege that service_role has lost");
+        kl_err_hint(err, "Run the statement with the role dba or system.");
+        return KL_E_PERMISSION_DENIED;
+    }
+    return kl_cat_change_default_privileges(d->catalog, ns, &g->change, err);
 }
 
 enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
@@ -65,9 +119,10 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
     }
 
     const char *notice = p->notice;
-    bool spares_service = false;
     for (const struct kl_plan_grant *g = p->grant; g != NULL; g = g->next) {
         bool is_public = false;
+        bool denies_service = g->change.revokes && g->change.grantees & KL_POLICY_TO_SERVICE;
+        KL_TRY(check_format(denies_service ? KL_DENIED_TO_SERVICE : 0, err));
         switch (g->object) {
         case KL_GRANT_ON_TABLE:
             KL_TRY(change_table(d, g, &is_public, err));
@@ -79,13 +134,10 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
             KL_TRY(change_schema(d, g, &is_public, err));
             break;
         case KL_GRANT_ON_DEFAULTS:
-            KL_TRY(kl_cat_change_default_privileges(d->catalog, kl_slice_str(g->name.ns), &g->change, err));
+            KL_TRY(change_defaults(d, g, err));
             break;
         }
-        bool is_for_functions = g->object == KL_GRANT_ON_FUNCTION ||
-                                (g->object == KL_GRANT_ON_DEFAULTS && g->change.on_table == KL_PRIVILEGE_EXECUTE);
-        spares_service |= g->change.revokes && g->change.grantees & KL_POLICY_TO_SERVICE && !is_for_functions;
-        if (g->change.revokes && is_public && !g->change.is_allow) {
+        if (g->change.revokes && is_public && g->change.grantees & (KL_POLICY_TO_ANONYMOUS | KL_POLICY_TO_USER)) {
             notice = "the roles keep the privileges that PUBLIC has; revoke those from PUBLIC too";
         }
     }
@@ -97,10 +149,6 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
         kl__ddl_set_message(d, "Privileges %s successfully", p->kind == KL_PLAN_GRANT ? "granted" : "revoked");
     }
     kl__ddl_add_notice(d, notice);
-    if (spares_service) {
-        kl__ddl_add_warning(d, "REVOKE has no effect on service_role, which can still use these schemas, tables and "
-                               "sequences, and read and write their rows");
-    }
     return kl__ddl_audit(d, p->text.ptr);
 }
 

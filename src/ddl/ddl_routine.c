@@ -54,6 +54,7 @@ static enum kl_rc prepare_create(
     for (unsigned i = 0; i < KL_GRANTEES; i++) {
         ret->granted |= privileges.granted[i] & KL_PRIVILEGE_EXECUTE ? 1u << i : 0;
     }
+    ret->granted |= privileges.revoked[KL_GRANTEE_SERVICE] & KL_PRIVILEGE_EXECUTE ? KL_DENIED_TO_SERVICE : 0;
     ret->revoked = privileges.revoked[KL_GRANTEE_PUBLIC] & KL_PRIVILEGE_EXECUTE ? KL_POLICY_TO_PUBLIC : 0;
 
     bool needs_namespace = kl_temporary_number(ns) != 0 && kl_cat_namespace(cat, ns) == NULL;

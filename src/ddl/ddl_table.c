@@ -23,7 +23,7 @@ static enum kl_rc create_namespace(struct kl__ddl *d, struct kl_slice name, unsi
         if (defaults.granted[g] & KL_PRIVILEGE_USAGE) {
             grantees |= 1u << g;
         } else if (defaults.revoked[g] & KL_PRIVILEGE_USAGE) {
-            grantees &= ~(1u << g);
+            grantees = (grantees & ~(1u << g)) | (g == KL_GRANTEE_SERVICE ? KL_DENIED_TO_SERVICE : 0);
         }
     }
     int64_t now_us = kl_clock_wall_us();
@@ -124,6 +124,7 @@ void kl__ddl_set_default_privileges(struct kl__ddl *d, struct kl_table_def *def)
         def->revoked[role] =
             lost & KL_PRIVILEGE_ALL & ~(unsigned)(def->granted[role] | def->granted[KL_GRANTEE_PUBLIC]);
     }
+    def->revoked[KL_GRANTEE_SERVICE] = defaults.revoked[KL_GRANTEE_SERVICE] & KL_PRIVILEGE_ALL;
 }
 
 /* Gives the unnamed CHECK constraints of a new table PostgreSQL's names, which depend on the columns that they read. */

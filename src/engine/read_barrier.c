@@ -15,12 +15,12 @@ static bool take(struct kl_lexer *lexer, const char *text) {
     return kl_slice_ieq_str(t.text, text);
 }
 
-/* Reads the name of a setting. Returns false if it may be "role", whose new value is checked against the accounts. */
+/* Reads the name of a setting. Returns false if it may choose a user, who is checked against the accounts. */
 static bool take_setting(struct kl_lexer *lexer, const struct kl_exec *x) {
     struct kl_tok t;
     kl_sql__scan(lexer, &t);
     if (t.kind != KL_TOK_PARAM) {
-        return t.kind == KL_TOK_STRING && t.flags == 0 && !kl_slice_ieq_str(kl_sql__tok_body(&t), "role");
+        return t.kind == KL_TOK_STRING && t.flags == 0 && !kl_setting_chooses_user(kl_sql__tok_body(&t));
     }
 
     struct kl_val number;
@@ -29,7 +29,7 @@ static bool take_setting(struct kl_lexer *lexer, const struct kl_exec *x) {
         return x->describe != NULL;
     }
     const struct kl_val *name = &x->parts[0].params[number.i - 1];
-    return name->type == KL_T_TEXT && !name->null && !kl_slice_ieq_str(kl_val_slice(name), "role");
+    return name->type == KL_T_TEXT && !name->null && !kl_setting_chooses_user(kl_val_slice(name));
 }
 
 /* Returns true for a literal, a parameter, or a token that only separates or concatenates them. */

@@ -127,6 +127,8 @@ struct kl_live__query {
     uint8_t operations : 6;  /* the operations that its observers receive, or 0 for an ordinary query */
     bool is_unindexed : 1;   /* its filter must not select the rows whose policies are tested */
     bool omits_policies : 1; /* its observers must test the policies themselves */
+    bool has_set_role : 1;   /* as in struct kl_session */
+    bool by_service : 1;     /* the delegate is a service account */
     /* parameter values, followed by their string data, the user name, the claims, the namespace and the delegate */
     struct kl_val vals[];
 };

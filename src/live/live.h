@@ -142,10 +142,11 @@ struct kl_live_subscribe {
     bool keeps_rows;     /* the client keeps the rows of the subscription with this id, and accepts differences */
     bool has_older_form; /* the client has sent the id as query_id, and expects changes in the older form */
     struct kl_params params;
-    struct kl_time_settings time; /* applies to the query, but not to its policies */
-    struct kl_slice client_ip;    /* address for the audit log; empty if unknown */
-    bool from_number;             /* `from` was sent as a number, so it may have been rounded to a double */
-    bool is_server_sql;           /* as in struct kl_exec */
+    struct kl_time_settings time;  /* applies to the query, but not to its policies */
+    struct kl_slice client_ip;     /* address for the audit log; empty if unknown */
+    bool from_number;              /* `from` was sent as a number, so it may have been rounded to a double */
+    bool is_server_sql;            /* as in struct kl_exec */
+    bool has_set_role, lacks_user; /* as in struct kl_session */
 };
 /* Starts a subscription, replacing any with the same id on this connection. The response is queued as a
  * subscription_ack or error frame. */

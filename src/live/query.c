@@ -98,6 +98,8 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     }
     q->by_agent = session->agent != NULL;
     q->acts_for_all = session->acts_for_all;
+    q->has_set_role = session->has_set_role;
+    q->by_service = delegate.len > 0 && session->actor_role == KL_ROLE_SERVICE;
     return q;
 }
 
@@ -176,6 +178,7 @@ enum kl_rc kl_live__query_bind_again(struct kl_live__planner p, const struct kl_
     struct kl_session rebind_session = *session;
     rebind_session.ns = q->ns_len > 0 ? query_ns(q) : session->ns;
     rebind_session.time = q->plan->time;
+    rebind_session.has_set_role = q->has_set_role;
     KL_ASSERT(q->plan->n_values <= q->n_vals);
     const struct kl_params params = {q->vals, q->plan->n_values};
     KL_TRY(kl_live__query_bind(p, &rebind_session, q->plan->text, &params, ret, NULL, err));
@@ -236,7 +239,7 @@ bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__
     if (!have_same_plan(a, b) || a->n_vals != b->n_vals || a->has_viewers != b->has_viewers ||
         a->sends_deltas != b->sends_deltas || a->by_agent != b->by_agent || a->operations != b->operations ||
         a->omits_policies != b->omits_policies || a->is_unindexed != b->is_unindexed ||
-        !kl_slice_eq(query_delegate(a), query_delegate(b))) {
+        a->has_set_role != b->has_set_role || !kl_slice_eq(query_delegate(a), query_delegate(b))) {
         return false;
     }
     if (!a->has_viewers && (!kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b)) ||
@@ -274,6 +277,8 @@ struct kl_session kl_live__query_session(const struct kl_live__query *q) {
     session.time = q->plan->time;
     if (q->delegate_len > 0) {
         session.actor = query_delegate(q);
+        session.actor_role = q->by_service ? KL_ROLE_SERVICE : session.actor_role;
+        session.has_set_role = q->has_set_role;
     }
     return session;
 }

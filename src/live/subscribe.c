@@ -156,6 +156,8 @@ static enum kl_rc bind_sub(struct kl_live_client *c, const struct kl_live_subscr
     struct kl_slice as, sql;
     KL_TRY(kl_live__act_as(c, req, &arena, &session, &as, &sql, err));
     session.time = req->time;
+    session.has_set_role = req->has_set_role;
+    session.lacks_user = req->lacks_user;
 
     struct kl_live__query *q;
     struct kl_live_subscribe in_text;

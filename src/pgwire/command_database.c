@@ -154,9 +154,9 @@ static enum kl_rc check_session(struct kl_pgwire *s, const struct kl_pgwire__por
     if (c->read_only) {
         return kl_pgwire__fail(s, "25006", "cannot execute %s in a read-only transaction", tag);
     }
-    if (!kl_role_is_admin(s->caller.role) || (c->role.len > 0 && !kl_slice_eq(c->role, s->caller.user))) {
+    if (!kl_role_is_admin(s->caller.role) || c->role.len > 0) {
         kl_pgwire__fail(s, "42501", "permission denied to run %s", tag);
-        kl_err_hint(kl_pgwire__err(s), "Log in with the role dba or system, and do not use SET ROLE.");
+        kl_err_hint(kl_pgwire__err(s), "Log in with the role dba or system, and do not use SET ROLE or kalam.as_user.");
         return s->rc;
     }
 

@@ -30,6 +30,7 @@ void kl_pgwire__run_listen(struct kl_pgwire__parser *w, struct kl_pgwire__portal
         kl_pgwire__expect_end(w) != KL_OK) {
         return;
     }
+    kl_pgwire__end_foreign_channels(s);
     const void *listener = kl_map_get(&s->channels, *channel);
     if (listener == kl_pgwire__listener(s)) {
         return;

@@ -26,9 +26,23 @@ static void apply(struct kl_pgwire *s, struct kl_slice name, struct kl_slice val
     if (s->rc == KL_OK && kl_slice_ieq_str(name, "transaction_isolation") && t->has_run &&
         t->read_committed != c->read_committed) {
         kl_pgwire__fail(s, "25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query");
-    } else if (s->rc == KL_OK && kl_slice_ieq_str(name, "role") && c->role.len > 0) {
+    } else if (s->rc == KL_OK && kl_setting_chooses_user(name) && c->role.len > 0) {
         kl_pgwire__check_role(s);
     }
+}
+
+/* Returns true if the statement sets the role to a quoted "none", which is probably the name of a user. */
+static bool sets_quoted_none(const struct kl_session_statement *set, struct kl_slice sql) {
+    if (!kl_slice_ieq_str(set->name, "role") || !kl_slice_eq_str(set->value, "none")) {
+        return false;
+    }
+    struct kl_lexer lexer;
+    struct kl_tok t;
+    kl_sql__scan_init(&lexer, sql);
+    do {
+        kl_sql__scan(&lexer, &t);
+    } while (t.kind != KL_TOK_END && t.kind != KL_TOK_BAD && !kl_slice_ieq_str(t.text, "none"));
+    return t.kind != KL_TOK_WORD;
 }
 
 /* Returns false for SET CONSTRAINTS, which the engine runs. */
@@ -47,6 +61,9 @@ void kl_pgwire__run_set(struct kl_pgwire__parser *w, struct kl_pgwire__portal *p
         }
     } else if (set.name.ptr == NULL) {
         s->rc = kl_settings_reset_all(s->connection.settings, kl_pgwire__err(s));
+    } else if (kl_pgwire__current(s)->creates_users && sets_quoted_none(&set, p->text.sql)) {
+        kl_pgwire__fail(s, "42501", "SET ROLE cannot choose a user named \"none\"");
+        kl_err_hint(kl_pgwire__err(s), "Choose the user with kalam.as_user. RESET ROLE returns to the account.");
     } else {
         if (set.is_local && is_alone) {
             kl_pgwire_warn(s, "25P01", "SET LOCAL can only be used in transaction blocks");

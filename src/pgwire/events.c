@@ -112,6 +112,8 @@ static void start_query(struct kl_pgwire *s, enum kl_pgwire_feed feed, struct kl
         u.sql = kl_buf_view(&text);
         u.topic = KL_SLICE_NONE;
     }
+    u.has_set_role = kl_pgwire__current(s)->has_set_role;
+    u.lacks_user = kl_pgwire__current(s)->creates_users;
     u.ns = kl_pgwire__namespace(s);
     u.time = kl_session_time(&s->caller);
     s->options.ops->subscribe(s->options.ctx, feed, &u);
@@ -310,16 +312,6 @@ bool kl_pgwire__send_notifications(struct kl_pgwire *s) {
     return any;
 }
 
-void kl_pgwire__unlisten(struct kl_pgwire *s, struct kl_slice channel) {
-    if (channel.ptr == NULL ? s->channels.count > 0 : kl_map_del(&s->channels, channel) != NULL) {
-        bool all = channel.ptr == NULL || s->channels.count == 0;
-        s->options.ops->unsubscribe(s->options.ctx, KL_PGWIRE_NOTIFICATIONS, all ? KL_SLICE_NONE : channel);
-    }
-    if (channel.ptr == NULL) {
-        kl_map_clear(&s->channels);
-    }
-}
-
 /* Waits until the new channel's subscription is acknowledged, so that no event after LISTEN completes is missed.
  * Notifications that other channels queued earlier are sent in the meantime. */
 static void await_channel(struct kl_pgwire *s) {
@@ -334,10 +326,6 @@ static void await_channel(struct kl_pgwire *s) {
     } else if (!is_response) {
         kl_pgwire__push_step(s, await_channel);
     }
-}
-
-void *kl_pgwire__listener(struct kl_pgwire *s) {
-    return (void *)(uintptr_t)(kl_slice_hash(kl_pgwire__current(s)->role) | 1);
 }
 
 static void start_channel(struct kl_pgwire *s) {

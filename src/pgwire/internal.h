@@ -96,7 +96,8 @@ struct kl_pgwire__transaction {
 struct kl_pgwire__current {
     uint64_t version;
     struct kl_arena arena;
-    struct kl_slice role; /* the role from SET ROLE; empty if the session acts as the logged-in user */
+    struct kl_slice role; /* the user that SET ROLE or kalam.as_user has chosen; empty if there is none */
+    bool has_set_role;    /* `role` is from SET ROLE */
     uint64_t names;       /* hash of the settings that affect result columns, such as search_path */
     struct kl_slice *path;
     size_t n_path;
@@ -450,7 +451,7 @@ const bool *kl_pgwire__all_binary(struct kl_arena *arena, size_t n);
 /* Returns whether the statement has failed or was canceled. If so, s->rc holds the error. */
 bool kl_pgwire__has_stopped(struct kl_pgwire *s);
 
-/* ==== events.c: live queries and topics ==== */
+/* ==== events.c and channels.c: live queries and topics ==== */
 /* Starts the SUBSCRIBE statement of portal `p`, which becomes s->live. */
 void kl_pgwire__subscribe(struct kl_pgwire *s, struct kl_pgwire__portal *p);
 /* Replaces the rows of the SUBSCRIBE portal s->live, which must all have been sent, with the rows of the subscription's
@@ -458,6 +459,9 @@ void kl_pgwire__subscribe(struct kl_pgwire *s, struct kl_pgwire__portal *p);
 void kl_pgwire__more_rows(struct kl_pgwire *s, struct kl_pgwire__portal *p);
 /* Returns an opaque, non-NULL value that identifies the session's current role. */
 void *kl_pgwire__listener(struct kl_pgwire *s);
+/* Ends the channels that were started for another user than the current one, with a warning. Those of the account that
+ * logged in remain. */
+void kl_pgwire__end_foreign_channels(struct kl_pgwire *s);
 /* Starts listening on a channel. `channel` must be in the arena of s->portal. */
 void kl_pgwire__listen(struct kl_pgwire *s, struct kl_slice *channel);
 /* Stops listening on a channel, or on all channels if channel.ptr is NULL. */

@@ -127,6 +127,7 @@ struct kl_pgwire_subscription {
     struct kl_params params;
     struct kl_time_settings time;
     bool snapshot;
+    bool has_set_role, lacks_user; /* as in struct kl_session */
 };
 
 /* ---- sessions ---- */

@@ -3,6 +3,7 @@
  * BEGIN is handled entirely by the session. Each request carries the kind of transaction that its statement runs in
  * (struct kl_exec_block), and the engine opens a transaction when the first statement needs one. A read-only
  * transaction at READ COMMITTED therefore has no overhead, and can run on any node of a cluster. */
+#include "base/format.h"
 #include "pgwire/internal.h"
 #include "sql/lex/lex.h"
 #include "sql/sql.h"
@@ -103,6 +104,7 @@ static struct kl_pgwire_request *new_request(struct kl_pgwire *s, struct kl_slic
         x->block.started_us = kl_pgwire__transaction_start(s);
     }
     x->role = c->role;
+    x->session.has_set_role = c->has_set_role;
     x->sets_timeout = c->statement_timeout_ms != s->options.statement_timeout_ms;
     x->timeout_ms = c->statement_timeout_ms;
     x->describe = NULL;
@@ -209,6 +211,11 @@ static void create_missing_user(struct kl_pgwire *s) {
 
 void kl_pgwire__check_role(struct kl_pgwire *s) {
     const struct kl_pgwire__current *c = kl_pgwire__current(s);
+    /* A server of an earlier format accepts kalam.as_user as a custom setting, and ignores it. */
+    if (!c->has_set_role && (s->rc = kl_format_require(KL_FORMAT_0_3, "kalam.as_user", kl_pgwire__err(s))) != KL_OK) {
+        return;
+    }
+
     /* CREATE USER cannot run once the engine has opened the transaction. */
     if (c->creates_users && s->transaction.id[0] == '\0' && kl_user_id_check(c->role, NULL) == KL_OK) {
         kl_pgwire__push_step(s, create_missing_user);

@@ -49,11 +49,12 @@ const struct kl_pgwire__current *kl_pgwire__current(struct kl_pgwire *s) {
     uint64_t names = kl_slice_hash(path) + kl_settings_all_users(s->connection.settings);
     s->changes += names != c->names;
     c->names = names;
-    c->role = kl_slice_eq_str(role, "none") || kl_slice_eq(role, s->caller.user) ? KL_SLICE_NONE : role;
+    c->has_set_role = kl_settings_has_role(s->connection.settings);
+    c->role = c->has_set_role ? role : value_of(s, "kalam.as_user");
     read_path(c, path);
     c->read_committed = kl_slice_starts_with(level, KL_S("read "));
     c->read_only = kl_slice_eq_str(value_of(s, "transaction_read_only"), "on");
-    c->creates_users = kl_slice_eq_str(value_of(s, "kalam.create_users"), "on");
+    c->creates_users = kl_settings_creates_users(s->connection.settings);
     c->warnings = !kl_slice_eq_str(messages, "error");
     c->notices = c->warnings && !kl_slice_eq_str(messages, "warning");
     c->statement_timeout_ms = allowed_timeout_ms(s, kl_setting_ms(value_of(s, "statement_timeout")));

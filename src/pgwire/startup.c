@@ -444,7 +444,7 @@ static void finish_login(struct kl_pgwire *s) {
     kl_pgwire__end_message(&s->out, at);
 
     const struct kl_pgwire__current *c = kl_pgwire__current(s);
-    if (c->creates_users && c->role.len > 0) {
+    if (c->role.len > 0 && (c->creates_users || !c->has_set_role)) {
         kl_pgwire__push_step(s, ready_unless_failed);
         kl_pgwire__check_role(s);
     } else {

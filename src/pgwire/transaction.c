@@ -143,6 +143,7 @@ bool kl_pgwire_end_if_idle(struct kl_pgwire *s, int64_t now_us) {
 
 /* ---- ReadyForQuery ---- */
 
+/* Sends the changed settings and ReadyForQuery, after the error of an implicit commit if there is one. */
 static void send_ready(struct kl_pgwire *s) {
     if (s->rc != KL_OK) { /* the implicit commit failed */
         kl_pgwire__report_error(s);
@@ -152,6 +153,9 @@ static void send_ready(struct kl_pgwire *s) {
     kl_pgwire__portal_free(s, s->helper);
     s->helper = NULL;
     kl_arena_reset(&s->arena);
+    if (s->transaction.block == KL_PGWIRE__IDLE) { /* notifications are sent only between transactions */
+        kl_pgwire__end_foreign_channels(s);
+    }
     kl_pgwire__report_settings(s);
     kl_buf_append(&s->out, (char[]){'Z', 0, 0, 0, 5, (char)s->transaction.block}, 6);
     kl_pgwire__flush(s);

@@ -211,7 +211,7 @@ void kl__run_recheck_access(struct kl__run *r) {
 enum kl_rc kl__check_role(struct kl_sequence_calls *calls, struct kl_slice role, struct kl_err *err) {
     struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
     struct kl_session login = r->request->session;
-    if (kl_slice_eq_str(role, "none") || kl_slice_eq(role, login.user)) {
+    if (kl_slice_eq(role, login.user)) {
         return KL_OK;
     }
 

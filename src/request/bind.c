@@ -19,6 +19,7 @@
 #include "request/server_tables.h"
 #include "request/user_statements.h"
 #include "sql/command/routine_syntax.h"
+#include "sql/lex/lex.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
 #include "storage/writer/closed_tables.h"
@@ -282,6 +283,21 @@ static const struct kl_sql_piece *prepare_action(const struct kl__stmt *s) {
     return s->action;
 }
 
+/* Returns true if the connection has kalam.create_users, so that its statement must choose the user or all users. */
+static bool requires_user(const struct kl__run *r, enum kl_users_mode users) {
+    const struct kl_connection *c = r->request->session.connection;
+    return c != NULL && users == KL_USERS_OWN && r->request->describe == NULL && kl_settings_creates_users(c->settings);
+}
+
+/* Returns true for CREATE and ALTER, which may bind a query that they do not run. */
+static bool is_definition(struct kl_slice sql) {
+    struct kl_lexer lexer;
+    struct kl_tok first;
+    kl_sql__scan_init(&lexer, sql);
+    kl_sql__scan(&lexer, &first);
+    return kl_slice_ieq_str(first.text, "create") || kl_slice_ieq_str(first.text, "alter");
+}
+
 /* Checks the restrictions on a plan that depend on the request. `policy_table` is the result of find_policy_table. */
 static enum kl_rc check_plan(
     struct kl__run *r, struct kl__stmt *s, enum kl_users_mode users, const struct kl_table *policy_table) {
@@ -358,6 +374,8 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     } else {
         KL_TRY(kl__all_users_mode(r, s, inner.ptr != NULL, &users, r->err));
     }
+    const bool needs_user = requires_user(r, users);
+    s->session.lacks_user = needs_user && !is_definition(s->inner);
 
     if (own) {
         /* Other transactions may have created objects that the statement uses. A conflict is ignored here, because it
@@ -396,6 +414,11 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         rc = list_step_results(s, kl__statement_arena(r), &ctx, r->err);
     }
     if (rc == KL_OK) {
+        rc = kl_sql_bind(&ctx, s->inner, params.vals, params.n, kl__statement_arena(r), &s->bound, r->err);
+    }
+    if (rc == KL_OK && needs_user && s->bound.plan->kind == KL_PLAN_CREATE_TABLE_AS) {
+        kl_bound_release(&s->bound); /* this definition runs its query */
+        s->session.lacks_user = true;
         rc = kl_sql_bind(&ctx, s->inner, params.vals, params.n, kl__statement_arena(r), &s->bound, r->err);
     }
     if (rc == KL_E_PERMISSION_DENIED && target.ptr != NULL) {

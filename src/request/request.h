@@ -113,7 +113,7 @@ struct kl_exec {
     struct kl_exec_block block;
     /* The engine adds to this set. A PostgreSQL connection keeps it until its transaction ends. */
     struct kl_queried_tables queried;
-    struct kl_slice role;    /* if not empty, every statement runs as this user, as if it were inside EXECUTE AS USER */
+    struct kl_slice role;    /* if not empty, every statement runs as this user; see also session.has_set_role */
     bool sets_timeout;       /* true if timeout_ms overrides the server's statement timeout */
     int64_t timeout_ms;      /* statement timeout if sets_timeout is true; 0 means no timeout */
     int64_t lock_timeout_ms; /* limit on each wait for a row lock; if 0, only the statement timeout applies */

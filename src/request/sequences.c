@@ -154,7 +154,7 @@ static enum kl_rc check_table_rules(const struct kl_sequence_call *c, const stru
     }
     KL_TRY(kl_auth_need_privilege(s, t, KL_PRIVILEGE_INSERT, KL_WHOLE_TABLE, err));
     KL_TRY(kl_auth_need_privilege(s, t, KL_PRIVILEGE_UPDATE, KL_WHOLE_TABLE, err));
-    if (kl_session_delegate(s).len == 0 && kl_auth_policies_restrict(s, t, KL_POLICY_ALL)) {
+    if (!kl_auth_has_actor_privileges(s) && kl_auth_policies_restrict(s, t, KL_POLICY_ALL)) {
         return kl_fail(
             err, KL_E_PERMISSION_DENIED, "permission denied for the sequences of table %s", t->qualified.ptr);
     }

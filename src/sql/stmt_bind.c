@@ -6,6 +6,7 @@
  * error messages and positions refer to what the caller wrote. If the fingerprint could not be planned but the original
  * text could, the cache marks the fingerprint as unusable and stores the plain plan under the text itself. */
 #include "auth/api_key.h"
+#include "auth/privilege.h"
 #include "sql/bind/search_path.h"
 #include "sql/plan/fingerprint_cache.h"
 #include "sql/plan/plan_cache.h"
@@ -258,7 +259,7 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
 }
 
 #define PATH_BYTES (1 + KL_SEARCH_PATH_MAX * (1 + 64))
-#define PREFIX_BYTES (188 + PATH_BYTES)
+#define PREFIX_BYTES (190 + PATH_BYTES)
 
 /* Builds the prefix of the plan cache key in `buf`. It encodes everything that a plan depends on other than the
  * fingerprint and the catalog version. */
@@ -266,7 +267,8 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
     const struct kl_session *s = ctx->session;
     const uint8_t fields[] = {s->role, kl_auth_bypasses_policies(s), kl_session_delegate(s).len > 0, s->in_definer,
         ctx->http_options, ctx->users, ctx->executor, (bool)ctx->live, (bool)ctx->inferred, (bool)ctx->as_of,
-        kl_user_is_api_key(s->user), ctx->sends_only_selected, ctx->is_stored_code};
+        kl_user_is_api_key(s->user), ctx->sends_only_selected, ctx->is_stored_code, (uint8_t)kl_auth_grantee(s),
+        s->lacks_user};
     size_t n = 0;
     for (; n < KL_LEN(fields); n++) {
         buf[n] = (char)('0' + fields[n]);

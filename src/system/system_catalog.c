@@ -364,7 +364,7 @@ static void privilege_rows(
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
             kl__sys_optional(r, KL_T_TEXT, column);
-            kl__sys_text(r, grantee == KL_GRANTEE_USER ? "authenticated" : "anon");
+            kl__sys_text(r, (const char *[]){"anon", "authenticated", "service_role"}[grantee]);
             kl__sys_text(r, kl_privilege_name(privilege));
         }
     }
@@ -374,7 +374,8 @@ static void put_privileges(struct kl__sys *r) {
     const struct kl_table *t;
     for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         bool is_listed = t->type != KL_TABLE_SYSTEM && !kl_table_is_for_admins(t);
-        for (unsigned g = 0; is_listed && g < KL_USER_ROLES; g++) {
+        unsigned n_roles = t->privileges.revoked[KL_GRANTEE_SERVICE] & KL_PRIVILEGE_ALL ? KL_ROLES : KL_USER_ROLES;
+        for (unsigned g = 0; is_listed && g < n_roles; g++) {
             privilege_rows(r, t, KL_SLICE_NONE, g, ~(unsigned)t->privileges.revoked[g]);
             for (size_t col = 0; col < t->n_cols; col++) {
                 privilege_rows(r, t, kl_slice_str(t->cols[col].name), g, kl_column_privileges(t, col, g));

@@ -2,6 +2,7 @@
  *
  *   privileges:  u8 revoked from anon | u8 revoked from authenticated | grants
  *                | v columns, each: u32 column ID | grants
+ *                | [u8 0 | u8 revoked from service_role]; omitted if none; since format 28
  *                | [u8 allowed operations | u8 those with RETURNING | u8 for each of the columns]; omitted if none
  *   grants:      u8 for each enum kl_grantee
  *
@@ -23,6 +24,10 @@ void kl_catalog__privileges_encode(struct kl_buf *out, const struct kl_table *t)
     for (size_t i = 0; i < p->n_columns; i++) {
         kl_buf_le32(out, p->columns[i].column_id);
         kl_buf_append(out, p->columns[i].granted, KL_GRANTEES);
+    }
+    if (p->revoked[KL_GRANTEE_SERVICE] != 0) {
+        kl_buf_u8(out, 0);
+        kl_buf_u8(out, p->revoked[KL_GRANTEE_SERVICE]);
     }
     if (p->allowed != 0) {
         kl_buf_u8(out, p->allowed);
@@ -54,6 +59,11 @@ enum kl_rc kl_catalog__privileges_decode(struct kl_reader *r, struct kl_table *t
     for (size_t i = 0; i < n; i++) {
         columns[i].column_id = kl_read_le32(r);
         decode_masks(r, KL_COLUMN_PRIVILEGES, KL_GRANTEES, columns[i].granted);
+    }
+    if (r->ptr != r->end && *r->ptr == 0) {
+        kl_read_u8(r);
+        t->privileges.revoked[KL_GRANTEE_SERVICE] = kl_read_u8(r);
+        r->failed |= t->privileges.revoked[KL_GRANTEE_SERVICE] == 0;
     }
     if (r->ptr != r->end) {
         decode_masks(r, KL_PRIVILEGE_ALL & ~KL_PRIVILEGE_TRUNCATE, 1, &t->privileges.allowed);

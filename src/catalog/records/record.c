@@ -11,6 +11,7 @@
  *   With default privileges, 4 is added to the format, and they directly follow the options: first those of the
  *   namespace and then the global ones, each: 4 u8 granted | 4 u8 revoked (see struct kl_default_privileges).
  *   Unless exactly PUBLIC has USAGE, 8 is added, and `u8 grantees` precedes the functions.
+ *   Since format 28, the grantees may have the bits KL_DENIED_TO, and a default revoked from service_role has ENFORCED.
  *   With allowed statements, 16 is added, and `s list` (see allow_list.c) precedes the functions.
  *
  * storage, key 0b id
@@ -30,6 +31,7 @@
 #define FORMAT 1
 #define FORMAT_FUNCTIONS 2
 #define FORMAT_PRIVILEGES 4 /* a flag that is added to FORMAT or FORMAT_FUNCTIONS */
+#define ENFORCED 128        /* without this bit, a default REVOKE from service_role has no effect */
 #define FORMAT_USAGE 8      /* a flag: the record includes the grantees of USAGE */
 #define FORMAT_ALLOWED 16   /* another such flag */
 
@@ -81,7 +83,10 @@ enum kl_rc kl_catalog__identity_decode(struct kl_slice rec, struct kl_catalog__i
 }
 
 void kl_catalog__ns_encode(struct kl_buf *out, const struct kl_namespace *ns) {
-    const struct kl_default_privileges privileges[2] = {ns->own_privileges, ns->global_privileges}, none[2] = {0};
+    struct kl_default_privileges privileges[2] = {ns->own_privileges, ns->global_privileges}, none[2] = {0};
+    for (size_t i = 0; i < KL_LEN(privileges); i++) {
+        privileges[i].revoked[KL_GRANTEE_SERVICE] |= privileges[i].revoked[KL_GRANTEE_SERVICE] != 0 ? ENFORCED : 0;
+    }
     bool has_privileges = memcmp(privileges, none, sizeof(none)) != 0;
     bool has_usage = ns->usage != KL_GRANTED_TO_PUBLIC;
     kl_buf_u8(out, (ns->functions ? FORMAT_FUNCTIONS : FORMAT) | (has_privileges ? FORMAT_PRIVILEGES : 0) |
@@ -115,11 +120,15 @@ enum kl_rc kl_catalog__ns_decode(
     bool fits = options.len <= KL_CATALOG_NS_OPTIONS_MAX && !(options.len && memchr(options.ptr, 0, options.len));
     struct kl_default_privileges privileges[2] = {0};
     for (size_t i = 0; format & FORMAT_PRIVILEGES && i < sizeof(privileges); i++) {
-        uint8_t mask = ((uint8_t *)privileges)[i] = kl_read_u8(&r);
+        uint8_t mask = kl_read_u8(&r);
+        if (i % sizeof(*privileges) == offsetof(struct kl_default_privileges, revoked[KL_GRANTEE_SERVICE])) {
+            mask = mask & ENFORCED ? mask ^ ENFORCED : 0;
+        }
+        ((uint8_t *)privileges)[i] = mask;
         fits &= mask <= (KL_PRIVILEGE_ALL | KL_PRIVILEGE_EXECUTE | KL_PRIVILEGE_USAGE);
     }
     uint8_t usage = format & FORMAT_USAGE ? kl_read_u8(&r) : KL_GRANTED_TO_PUBLIC;
-    fits &= usage <= KL_ALL_GRANTEES && !(format & FORMAT_USAGE && usage == KL_GRANTED_TO_PUBLIC);
+    fits &= usage <= KL_GRANTEE_BITS && !(format & FORMAT_USAGE && usage == KL_GRANTED_TO_PUBLIC);
     struct kl_allow_list *allowed = format & FORMAT_ALLOWED ? kl_catalog__allow_list_decode(kl_read_lstr(&r)) : NULL;
     fits &= allowed != NULL || !(format & FORMAT_ALLOWED);
     format &= (uint8_t) ~(FORMAT_PRIVILEGES | FORMAT_USAGE | FORMAT_ALLOWED);

@@ -1,7 +1,8 @@
 /* Encodes and decodes functions and triggers. See routine.h. The notation is defined in record.c.
  *
  *   functions:  v count, each: s name | s signature | s result | s definition
- *               | [for each function: u8 granted roles | u8 revoked roles]; omitted if all are 0 and nothing follows
+ *               | [for each function: u8 granted roles | u8 revoked roles]; omitted if all are 0 and nothing follows;
+ *                 since format 28, the first may have the bits KL_DENIED_TO
  *               | [for each function: s comment]; omitted if all are empty and nothing follows
  *               | [for each function: u8 1 if allowed | if so, s (each allowed argument: s)]; omitted if all are 0
  *   triggers:   v count, each: s name | v type | s function's namespace | s function's name | s WHEN
@@ -171,7 +172,7 @@ static enum kl_rc decode_functions(struct kl_functions *list) {
     for (size_t i = 0; has_privileges && i < list->n; i++) {
         list->all[i].granted = kl_read_u8(&r);
         list->all[i].revoked = kl_read_u8(&r);
-        r.failed |= list->all[i].granted > KL_ALL_GRANTEES || list->all[i].revoked > KL_POLICY_TO_PUBLIC;
+        r.failed |= list->all[i].granted > KL_GRANTEE_BITS || list->all[i].revoked > KL_POLICY_TO_PUBLIC;
     }
     bool has_comments = r.ptr != r.end;
     for (struct kl_function *f = list->all; has_comments && f < list->all + list->n; f++) {

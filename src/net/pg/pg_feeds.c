@@ -329,6 +329,8 @@ static void plan_subscription(
                                   .batch_size = -1,
                                   .params = u->params,
                                   .time = u->time,
+                                  .has_set_role = u->has_set_role,
+                                  .lacks_user = u->lacks_user,
                                   .client_ip = kl_slice_str(c->ip_text)});
     kl_net__planning_charge(c->loop, caller, start_ns, kl_clock_cpu_ns() - before_ns);
 }

@@ -1,8 +1,7 @@
 /* Parses GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
  *
  * Only tables, views, sequences, functions and schemas store privileges. A GRANT on another object is accepted if it
- * needs no change, so that scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected, except that one
- * from service_role causes a warning (ddl/ddl_grant.c). */
+ * needs no change, so that scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected. */
 #include "catalog/sequence.h"
 #include "catalog/sequence_privilege.h"
 #include "sql/command/name_case.h"
@@ -326,13 +325,16 @@ static enum kl_rc take_sequence(struct grant *g) {
             p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, "sequence \"%.*s\" does not exist", KL_FMT(name.name));
     }
 
-    unsigned revoked = t->privileges.revoked[KL_GRANTEE_ANONYMOUS] | t->privileges.revoked[KL_GRANTEE_USER];
+    unsigned revoked = 0;
+    for (unsigned role = 0; role < KL_ROLES; role++) {
+        revoked |= kl_grantee_roles(g->grantees) & 1u << role ? t->privileges.revoked[role] : 0;
+    }
     for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
         if (c == own || c->def.kind != KL_DEFAULT_SEQUENCE || lists_sequence(g, c)) {
             continue;
         }
-        if (!covers_users(g) || (!g->revokes && !(revoked & KL_SEQUENCE_PRIVILEGES))) {
-            return read_sequence_privileges(g, &(uint8_t){0}); /* no user gains or loses a privilege */
+        if (!g->revokes && !(revoked & KL_SEQUENCE_PRIVILEGES)) {
+            return read_sequence_privileges(g, &(uint8_t){0}); /* no role gains a privilege */
         }
         kl_fail(
             p->err, KL_E_UNSUPPORTED, "the sequences of table %s cannot have different privileges", t->qualified.ptr);
@@ -461,7 +463,7 @@ static enum kl_rc take_default_objects(struct grant *g, unsigned *ret) {
     }
     if (kl_sql__take(p, "sequences")) {
         KL_TRY(read_sequence_privileges(g, &(uint8_t){0}));
-        if (g->revokes && covers_users(g)) {
+        if (g->revokes) {
             kl_sql__unavailable(p->err, "REVOKE of the default privileges on sequences");
             kl_err_hint(p->err, "Use REVOKE ... ON ALL SEQUENCES IN SCHEMA after creating the tables.");
             return KL_E_UNSUPPORTED;

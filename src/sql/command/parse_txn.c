@@ -14,7 +14,7 @@ static enum kl_rc reject_parameter(struct kl_parser *p, struct kl_slice name, in
         p->err, KL_E_UNSUPPORTED, at, "SET %.*s is not available in this version", KL_FMT(kl_slice_head(name, 60)));
     if (kl_slice_eq_str(name, "search_path")) {
         kl_err_hint(p->err, "Run USE namespace to choose where unqualified names are resolved.");
-    } else if (kl_slice_eq_str(name, "role") || kl_slice_starts_with(name, KL_S("request.jwt"))) {
+    } else if (kl_setting_chooses_user(name) || kl_slice_starts_with(name, KL_S("request.jwt"))) {
         kl_err_hint(p->err, "Use EXECUTE AS USER 'alice' (SELECT ..) to run a statement with that user's privileges.");
     } else {
         kl_err_hint(p->err, "Only statement_timeout and lock_timeout can be set.");

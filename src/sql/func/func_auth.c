@@ -1,5 +1,6 @@
 /* Functions that identify the caller, under the names that Supabase policies use, and functions that read or change the
  * settings of the caller's session. */
+#include "base/format.h"
 #include "sql/expr/caller.h"
 #include "sql/func/family.h"
 #include "sql/func/host.h"
@@ -159,12 +160,14 @@ static enum kl_rc set_config(
         return kl_fail(err, KL_E_UNSUPPORTED, "set_config() requires a PostgreSQL protocol connection");
     }
 
-    if (kl_slice_ieq_str(name, "role") && value.len > 0) {
+    if (kl_setting_chooses_user(name) && value.len > 0) {
+        const bool is_role = kl_slice_ieq_str(name, "role");
         struct kl_sequence_calls *request = ev->session->sequences;
         if (request == NULL) {
             return kl_fail(err, KL_E_UNSUPPORTED, "set_config() cannot change the role in this statement");
         }
-        KL_TRY(request->check_role(request, value, err));
+        KL_TRY(is_role ? KL_OK : kl_format_require(KL_FORMAT_0_3, "kalam.as_user", err));
+        KL_TRY(is_role && kl_slice_eq_str(value, "none") ? KL_OK : request->check_role(request, value, err));
     }
 
     if (is_stored_code && kl_setting_is_path(name)) {

@@ -168,7 +168,8 @@ void kl_session_decode(struct kl_reader *in, struct kl_decoded_session *ret) {
         acts_for_all, connection, KL_TIME_DEFAULTS, in_view, view_temporary, in_definer, false /* in_policy */,
         false /* skips_usage */, NULL /* sequences */, agent, cause, reason, NULL /* allowance */,
         NULL /* links_due_us */, writes_unchanged, ret->connection.settings, 0 /* path_version */, NULL /* clauses */,
-        KL_SLICE_NONE /* channel_topic */};
+        KL_SLICE_NONE /* channel_topic */, kl_settings_has_role(ret->connection.settings),
+        false /* lacks_user, which binding sets */};
 }
 
 void kl_decoded_session_deinit(struct kl_decoded_session *s) {

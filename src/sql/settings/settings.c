@@ -94,6 +94,25 @@ static bool is_set_to(struct kl_settings *s, struct kl_slice name, const char *e
 
 bool kl_settings_all_users(struct kl_settings *s) { return is_set_to(s, KL_S("kalam.users"), "all"); }
 
+bool kl_settings_creates_users(struct kl_settings *s) { return is_set_to(s, KL_S("kalam.create_users"), "on"); }
+
+/* Returns true if `name` is the account that logged in. The caller holds the lock. */
+static bool is_login(const struct kl_settings *s, struct kl_slice name) {
+    const char *login = changed_value(s, KL_S("session_authorization"), KL_SETTING_SERVER);
+    return login != NULL && kl_slice_eq_str(name, login);
+}
+
+bool kl_settings_has_role(struct kl_settings *s) {
+    if (s == NULL) {
+        return false;
+    }
+    pthread_mutex_lock(&s->lock);
+    const char *role = changed_value(s, KL_S("role"), KL_SETTING_LOCAL);
+    bool has_role = role != NULL && role[0] != '\0' && strcmp(role, "none") != 0 && !is_login(s, kl_slice_str(role));
+    pthread_mutex_unlock(&s->lock);
+    return has_role;
+}
+
 bool kl_session_is_dump(const struct kl_session *session) {
     return is_set_to(session->settings, KL_S("synchronize_seqscans"), "off") &&
            is_set_to(session->settings, KL_S("search_path"), "");
@@ -281,6 +300,28 @@ static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_
     return KL_OK;
 }
 
+/* Changes role or kalam.as_user, so that the latest choice of a user applies. RESET ROLE and SET ROLE NONE end either
+ * choice. The caller holds the lock. */
+static enum kl_rc choose_user(struct kl_settings *s, struct kl_slice name, struct kl_slice value,
+    enum kl_setting_scope scope, struct kl_err *err) {
+    const bool is_role = kl_slice_ieq_str(name, "role");
+    const char *creates_users = changed_value(s, KL_S("kalam.create_users"), KL_SETTING_LOCAL);
+    if (scope > KL_SETTING_START && is_login(s, value) && creates_users != NULL && strcmp(creates_users, "on") == 0) {
+        kl_fail(err, KL_E_PERMISSION_DENIED,
+            "cannot choose the connection's own account \"%.*s\" as a user while kalam.create_users is on",
+            KL_FMT(value));
+        kl_err_hint(err, "Add a prefix to the names that users choose. RESET ROLE returns to the account.");
+        return KL_E_PERMISSION_DENIED;
+    }
+
+    const struct kl_slice other = is_role ? KL_S("kalam.as_user") : KL_S("role");
+    if ((is_role || value.len > 0) && changed_value(s, other, KL_SETTING_LOCAL) != NULL) {
+        const struct kl_slice no_user = kl_slice_str(kl_setting_find(other)->initial);
+        KL_TRY(change(s, other, value.ptr != NULL ? no_user : KL_SLICE_NONE, scope, err));
+    }
+    return change(s, name, value, scope, err);
+}
+
 static bool is_text(struct kl_slice s) { return s.len == 0 || (kl_utf8_valid(s) && !memchr(s.ptr, 0, s.len)); }
 
 static enum kl_rc check_name(struct kl_slice name, const struct kl_setting_def *d, bool by_server, struct kl_err *err) {
@@ -314,7 +355,9 @@ enum kl_rc kl_settings_set(struct kl_settings *s, struct kl_slice name, struct k
         value = kl_buf_view(&canonical);
     }
     pthread_mutex_lock(&s->lock);
-    enum kl_rc rc = change(s, name, value, d && (d->flags & KL_SETTING_TRANSACTION) ? KL_SETTING_LOCAL : scope, err);
+    scope = d != NULL && d->flags & KL_SETTING_TRANSACTION ? KL_SETTING_LOCAL : scope;
+    enum kl_rc rc =
+        kl_setting_chooses_user(name) ? choose_user(s, name, value, scope, err) : change(s, name, value, scope, err);
     pthread_mutex_unlock(&s->lock);
     return rc;
 }
@@ -353,7 +396,7 @@ enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {
     for (size_t i = 0, n = s->n; i < n && rc == KL_OK; i++) {
         struct kl_slice name = kl_slice_str(s->changes[i].name);
         const struct kl_setting_def *d = kl_setting_find(name);
-        bool is_exempt = d != NULL && ((d->flags & KL_SETTING_TRANSACTION) || strcmp(d->name, "role") == 0);
+        bool is_exempt = d != NULL && ((d->flags & KL_SETTING_TRANSACTION) || kl_setting_chooses_user(name));
         bool is_newest = changed_value(s, name, KL_SETTING_LOCAL) == s->changes[i].value;
         if (s->changes[i].scope > KL_SETTING_START && is_newest && !is_exempt) {
             rc = change(s, name, KL_SLICE_NONE, KL_SETTING_SESSION, err);

@@ -49,6 +49,10 @@ bool kl_setting_is_tuning(struct kl_slice name);
 bool kl_setting_is_allowed_in_routine(struct kl_slice name);
 /* Returns true for search_path. */
 static inline bool kl_setting_is_path(struct kl_slice name) { return kl_slice_ieq_str(name, "search_path"); }
+/* Returns true for role and kalam.as_user. Choosing a user with one of them clears the other. */
+static inline bool kl_setting_chooses_user(struct kl_slice name) {
+    return kl_slice_ieq_str(name, "role") || kl_slice_ieq_str(name, "kalam.as_user");
+}
 /* Checks a value for SET over HTTP, which accepts any timeout or isolation level, and otherwise only the default.
  * Appends the canonical spelling to `out`. */
 enum kl_rc kl_setting_check_http(
@@ -86,7 +90,7 @@ enum kl_rc kl_settings_set(struct kl_settings *s, struct kl_slice name, struct k
  * kl_settings_set once the transaction has run a query or created a savepoint. */
 enum kl_rc kl_settings_keep_read_only(
     struct kl_settings *s, struct kl_slice name, struct kl_slice value, struct kl_err *err) KL_MUST_CHECK;
-/* Implements RESET ALL. As in PostgreSQL, `role` and the transaction_* settings are not reset. */
+/* Implements RESET ALL. As in PostgreSQL, the chosen user and the transaction_* settings are not reset. */
 enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err);
 /* Returns the value of a setting as SHOW displays it, copied into the arena, or KL_E_NOT_FOUND for an unknown name. If
  * `s` is NULL, returns the default value. */
@@ -98,6 +102,10 @@ bool kl_settings_timeout(struct kl_settings *s, struct kl_slice name, int64_t *r
 struct kl_time_settings kl_session_time(const struct kl_session *session);
 /* Returns true if kalam.users is 'all'. Accepts NULL. */
 bool kl_settings_all_users(struct kl_settings *s);
+/* Returns true if kalam.create_users is on. Accepts NULL. */
+bool kl_settings_creates_users(struct kl_settings *s);
+/* Returns true if `role` names another account than the one that logged in. Accepts NULL. */
+bool kl_settings_has_role(struct kl_settings *s);
 /* Returns true if the session has the settings that pg_dump makes before its first query. Its application_name is not
  * reliable, because users can change it. */
 bool kl_session_is_dump(const struct kl_session *session);

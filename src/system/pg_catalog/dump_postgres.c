@@ -463,7 +463,7 @@ static void put_function(struct kl__dump *d, const struct kl__pg_object *o, bool
     }
 
     /* Supabase grants new functions to the two roles by default. */
-    unsigned roles = kl_sql_function_roles(f, &h);
+    unsigned roles = kl_sql_function_roles(f, &h) & KL_POLICY_TO_PUBLIC;
     bool is_restricted = h.is_security_definer || roles != KL_POLICY_TO_PUBLIC;
     if (is_restricted) {
         put_routine(d, ";\nREVOKE ALL", o, "FROM PUBLIC, anon, authenticated");

@@ -60,7 +60,8 @@ enum kl_rc kl__pg_describe_function(struct kl__pg_rows *r, const struct kl__pg_o
         const char *result = h.n_outputs > 0 ? "record" : "void";
         SET(r, COL(prokind, 'p'), COL(prorettype, kl__pg_oid(kl__pg_signature_type(r->catalog, o, result))));
     }
-    SET(r, COL(proconfig, settings_of(r, o, &h)), COL(proacl, acl_of(r, kl_sql_function_roles(function, &h))));
+    SET(r, COL(proconfig, settings_of(r, o, &h)),
+        COL(proacl, acl_of(r, kl_sql_function_roles(function, &h) & KL_POLICY_TO_PUBLIC)));
     if (h.is_variadic) {
         const char *array = h.types[h.n_arguments - 1];
         kl_autofree char *element = kl_xprintf("%.*s", (int)strcspn(array, "["), array);

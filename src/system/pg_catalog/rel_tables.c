@@ -11,9 +11,12 @@ static struct kl_val schema_acl(struct kl__pg_rows *r, const char *name) {
     const struct kl_namespace *ns = kl_cat_namespace(cat, kl_cat_resolve_namespace(cat, kl_slice_str(name)));
     if (r->catalog->for_dump && ns != NULL && !kl_namespace_is_system(kl_slice_str(name))) {
         kl_buf_puts(&r->text, "[\"dba=UC/dba\"");
-        kl_buf_puts(&r->text, ns->usage & KL_GRANTED_TO_PUBLIC ? ",\"=U/dba\"" : "");
+        /* An ACL cannot exclude a role from PUBLIC, so it then lists the other roles. */
+        bool is_public = ns->usage & KL_GRANTED_TO_PUBLIC && !(ns->usage & KL_DENIED_TO_SERVICE);
+        unsigned roles = is_public ? ns->usage & KL_POLICY_TO_PUBLIC : kl_grantee_roles(ns->usage);
+        kl_buf_puts(&r->text, is_public ? ",\"=U/dba\"" : "");
         KL__PG_EACH(o, r->catalog, KL__PG_ROLE) {
-            if (o->letter == 'g' && ns->usage & KL_POLICY_TO_PUBLIC & 1u << o->account.role) {
+            if (o->letter == 'g' && roles & 1u << o->account.role) {
                 kl_buf_printf(&r->text, ",\"%s=U/dba\"", o->name);
             }
         }

@@ -111,6 +111,16 @@ test('a follower forwards writes and write transactions, and serves reads locall
   assert.equal(await other.value('SET ROLE alice; SELECT current_user'), 'alice');
 });
 
+test('a forwarded statement has the privileges that SET ROLE or kalam.as_user chooses', async () => {
+  const wire = await connect(followers[0]);
+  await wire.rows('CREATE USER TABLE credits (n INT); REVOKE INSERT ON credits FROM authenticated');
+  await wire.rows('SET ROLE alice');
+  await assert.rejects(wire.rows('INSERT INTO credits VALUES (1)'), /42501 .*INSERT privilege/);
+  await wire.rows("SET kalam.as_user = 'alice'; INSERT INTO credits VALUES (1)");
+  await wire.rows('RESET kalam.as_user; SET kalam.create_users = on');
+  await assert.rejects(wire.rows('INSERT INTO credits VALUES (1)'), /42501 .*has not chosen a user/);
+});
+
 test('a follower forwards DO, and functions and triggers are replicated', async () => {
   const [wire, other] = await Promise.all(followers.map(connect));
   await wire.rows(`DO $$ BEGIN CREATE TABLE doubled (n INT);

@@ -11,6 +11,7 @@ import { eventually, sleep } from '../lib/random.js';
 import { makeStorageDir, makeTempDir, previousFormat, Server, serverBinary } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 import { NEEDS_UPGRADE, schemaChanges } from '../lib/upgrade.js';
+import { Wire } from '../lib/wire.js';
 
 const LOGOUTS = 10;
 
@@ -83,6 +84,18 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     await root.ok('GRANT SELECT ON news TO authenticated');
     assert.deepEqual(await bob.rows('SELECT n FROM public.news'), [[0]]);
     await root.ok("DROP USER 'bob'");
+  });
+
+  test('rejects restrictions that a server of that format would ignore', async () => {
+    for (const object of ['SELECT ON news', 'USAGE ON SCHEMA public']) {
+      await root.fail(`REVOKE ${object} FROM service_role`, undefined, NEEDS_UPGRADE);
+    }
+    await zero.createUser('pool', 'service');
+    const wire = await Wire.connect(zero, { user: 'pool' });
+    await assert.rejects(wire.rows("SET kalam.as_user = 'ann'"), NEEDS_UPGRADE);
+    await assert.rejects(wire.rows("SELECT set_config('kalam.as_user', 'ann', false)"), NEEDS_UPGRADE);
+    await assert.rejects(Wire.connect(zero, { user: 'pool', parameters: { 'kalam.as_user': 'ann' } }), NEEDS_UPGRADE);
+    wire.close();
   });
 
   test('writes backups in that format', async () => {

@@ -287,7 +287,8 @@ export class PolicyGenerator {
       () =>
         this.maybe(
           this.functions.length,
-          () => `REVOKE EXECUTE ON FUNCTION ${this.random.pick(this.functions)} FROM ${grantee}`,
+          // Without PUBLIC, only KalamDB would remove the initial privilege from the role.
+          () => `REVOKE EXECUTE ON FUNCTION ${this.random.pick(this.functions)} FROM ${grantee}, PUBLIC`,
         ),
     );
   }

@@ -250,7 +250,7 @@ test('a new LISTEN never delivers rows of the previous role', async () => {
   await createTable('mail');
   await createTable('unused');
   const [wire, witness] = await Promise.all(['admin', 'alice'].map(connect));
-  await wire.rows('SET ROLE alice; LISTEN mail; LISTEN unused; LISTEN mail; SET ROLE bob; COMMIT; BEGIN');
+  await wire.rows('LISTEN unused; SET ROLE alice; LISTEN mail; LISTEN mail; COMMIT; BEGIN; SET ROLE bob');
   await witness.rows('LISTEN mail');
   await alice.rows("INSERT INTO mail VALUES (1, 'of alice')");
   await witness.until('A');
@@ -258,5 +258,23 @@ test('a new LISTEN never delivers rows of the previous role', async () => {
   assert.deepEqual(replies, ['C UNLISTEN', 'C LISTEN', 'C COMMIT', 'Z I']);
   await bob.rows("INSERT INTO mail VALUES (1, 'of bob')");
   assert.match(brief((await wire.until('A')).at(-1)!), /of bob/);
+  await wire.rows('RESET ROLE; LISTEN mail');
   await assert.rejects(wire.rows('SET ROLE alice; LISTEN mail'), /55006 .*another role/);
+});
+
+test("a user's channels end when the connection switches to another user", async () => {
+  await createTable('pooled');
+  const wire = await connect('admin');
+  let id = 0;
+  for (const [choose, leave] of [
+    ['SET ROLE alice', 'SET ROLE bob'],
+    ["SET kalam.as_user = 'alice'", 'RESET kalam.as_user'],
+  ]) {
+    await wire.rows(`${choose}; LISTEN pooled`);
+    assert.match((await wire.exec(leave)).join(), /N 01000/);
+    await alice.rows(`INSERT INTO pooled VALUES (${++id}, 'of alice')`);
+    await wire.rows('SET ROLE bob; LISTEN pooled');
+    await bob.rows(`INSERT INTO pooled VALUES (${id}, 'of bob')`);
+    assert.match(brief((await wire.until('A')).at(-1)!), /of bob/);
+  }
 });

@@ -33,6 +33,9 @@ test('the grants to PUBLIC and to a role are independent, also after a dump', as
   await root.all(
     'CREATE USER TABLE g.t (id INT); REVOKE ALL ON g.t FROM PUBLIC; CREATE FUNCTION g.f() RETURNS INT RETURN 1',
   );
+  await root.ok('REVOKE ALL ON FUNCTION g.f FROM authenticated');
+  await ann.fail('SELECT g.f()', 'PERMISSION_DENIED');
+  await root.ok('GRANT ALL ON FUNCTION g.f TO PUBLIC');
   assert.match((await admin.exec('REVOKE ALL ON FUNCTION g.f FROM authenticated')).join(), /^N 00000/);
   await ann.ok('SELECT g.f()');
   await root.all(objects.map(([privilege]) => `GRANT ${privilege} TO PUBLIC, authenticated`).join(';'));
@@ -51,6 +54,55 @@ test('the grants to PUBLIC and to a role are independent, also after a dump', as
       await each.root().ok(`REVOKE ${privilege} FROM ${second}`);
       await user.fail(use, 'PERMISSION_DENIED');
     }
+  }
+});
+
+test('a REVOKE that names service_role is enforced, also for a user and after a dump', async (t) => {
+  const source = await Server.start({ config: { 'storage.durability': 'async' } });
+  const copy = await Server.start({ config: { 'storage.durability': 'async' } });
+  t.after(() => Promise.all([source.stop(), copy.stop()]));
+  await Promise.all([source.createUser('api', 'service'), source.createUser('bo')]);
+  await source.root().all(`CREATE USER TABLE b.ledger (id INT PRIMARY KEY, note TEXT, n INT);
+    CREATE SHARED TABLE b.keys (id SERIAL, k TEXT); CREATE USER TABLE b.open (id INT); CREATE USER TABLE shut.t (id INT);
+    CREATE FUNCTION b.f() RETURNS INT RETURN 1; CREATE FUNCTION b.g() RETURNS INT RETURN 1; CREATE NAMESPACE later;
+    GRANT ALL ON b.ledger TO PUBLIC; REVOKE UPDATE, DELETE ON b.ledger FROM service_role;
+    GRANT UPDATE (note) ON b.ledger TO service_role; REVOKE SELECT ON b.keys FROM service_role;
+    REVOKE ALL ON SEQUENCE b.keys_id_seq FROM service_role; REVOKE ALL ON b.open FROM PUBLIC;
+    REVOKE USAGE ON SCHEMA shut FROM service_role; REVOKE EXECUTE ON FUNCTION b.f FROM service_role;
+    REVOKE EXECUTE ON FUNCTION b.g FROM authenticated;
+    ALTER DEFAULT PRIVILEGES IN SCHEMA later REVOKE INSERT ON TABLES FROM service_role`);
+  await copyByDump(source, copy, ['api', 'bo']);
+  await source.restart();
+
+  for (const each of [source, copy]) {
+    const [api, bo] = await Promise.all([each.login('api'), each.login('bo')]);
+    await each.root().ok('CREATE USER TABLE later.t (id INT)');
+    for (const sql of [
+      'UPDATE b.ledger SET n = 1 WHERE id = 1',
+      'DELETE FROM b.ledger WHERE id = 1',
+      'SELECT * FROM shut.t',
+      'SELECT b.f()',
+      'INSERT INTO later.t VALUES (1)',
+    ]) {
+      await api.fail(sql, 'PERMISSION_DENIED');
+      await api.fail(`EXECUTE AS USER 'bo' (${sql})`, 'PERMISSION_DENIED');
+      await bo.ok(sql);
+    }
+    for (const sql of [
+      'SELECT * FROM b.keys',
+      'SELECT median(id) FROM b.keys',
+      'CREATE TABLE b.copied AS SELECT * FROM b.keys',
+      "INSERT INTO b.keys (k) VALUES ('a')",
+      'TRUNCATE b.ledger',
+      'GRANT SELECT ON b.keys TO service_role',
+      'GRANT UPDATE (n) ON b.ledger TO PUBLIC',
+    ]) {
+      await api.fail(sql, 'PERMISSION_DENIED');
+    }
+    await api.all("UPDATE b.ledger SET note = 'a' WHERE id = 1; SELECT * FROM b.open; SELECT b.g()");
+    await bo.fail('SELECT b.g()', 'PERMISSION_DENIED');
+    await each.root().all('GRANT SELECT ON b.keys TO service_role; GRANT USAGE ON SCHEMA shut TO service_role');
+    await api.all('SELECT * FROM b.keys; SELECT * FROM shut.t');
   }
 });
 

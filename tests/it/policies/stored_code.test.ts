@@ -25,13 +25,6 @@ test('comments on policies, triggers and sequences are accepted', async () => {
     COMMENT ON SEQUENCE noted_id_seq IS 'c'`);
 });
 
-test('REVOKE from service_role warns that it has no effect', async () => {
-  await open('kept', 'id SERIAL');
-  for (const object of ['kept', 'SEQUENCE kept_id_seq', 'SCHEMA public']) {
-    assert.match(JSON.stringify(await root.sql(`REVOKE ALL ON ${object} FROM service_role`)), /Warning.*can still/);
-  }
-});
-
 test('REVOKE on a sequence is enforced, and survives a restart', async () => {
   await root.all('CREATE NAMESPACE s; CREATE SEQUENCE s.shared; CREATE USER TABLE s.own (id SERIAL)');
   await open('s.serial', 'id SERIAL');

@@ -202,6 +202,9 @@ describe('time settings', { skip: Postgres.missing() }, () => {
     const plan = await here.rows("EXPLAIN SELECT id FROM t WHERE (z AT TIME ZONE 'UTC')::date = '2024-01-01'");
     assert.match(String(plan), /by_utc_day/);
     await here.rows("CREATE USER alice WITH PASSWORD 'SecureKey123!'");
-    assert.deepEqual(await here.rows('SET ROLE alice; SELECT id FROM stored.t'), [['1']]);
+    assert.deepEqual(
+      await here.rows('GRANT USAGE ON SCHEMA stored TO authenticated; SET ROLE alice; SELECT id FROM stored.t'),
+      [['1']],
+    );
   });
 });

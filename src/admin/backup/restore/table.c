@@ -174,8 +174,10 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
     }
     if (j->is_revoked) {
         uint8_t on_columns[KL_ROW_MAX_COLS] = {0};
-        const struct kl_privilege_change all = {
-            .revokes = true, .grantees = KL_ALL_GRANTEES, .on_table = KL_PRIVILEGE_ALL, .on_columns = on_columns};
+        const struct kl_privilege_change all = {.revokes = true,
+            .grantees = KL_ALL_GRANTEES & ~(unsigned)KL_POLICY_TO_SERVICE,
+            .on_table = KL_PRIVILEGE_ALL,
+            .on_columns = on_columns};
         const struct kl_alter revoke = {.op = KL_ALTER_PRIVILEGES, .privileges = &all};
         KL_TRY(kl_cat_alter_table(c->engine->options.catalog, ns, name, &revoke, kl_clock_wall_us(), &version, err));
     }

@@ -345,7 +345,8 @@ static enum kl_rc check_choice(const PgQuery__FuncCall *node, const struct kl_ca
  * a SECURITY DEFINER function. A service account does, because it can write policies itself. */
 static unsigned roles_of_call(const struct kl_call *call) {
     unsigned implied = call->compiler.in_policy ? KL_POLICY_TO_ANONYMOUS | KL_POLICY_TO_USER : 0;
-    return kl_sql_function_roles(call->function, &call->header) | (implied & ~(unsigned)call->function->revoked);
+    unsigned roles = kl_sql_function_roles(call->function, &call->header);
+    return (implied != 0 ? roles & KL_POLICY_TO_PUBLIC : roles) | (implied & ~(unsigned)call->function->revoked);
 }
 
 /* Finds the search path that replaces the caller's in a function that a table's definition calls, or NULL. It

@@ -51,7 +51,7 @@ enum kl_rc kl_sql_check_replacement(
 /* Returns the roles (enum kl_policy_role) that may call a function. SECURITY DEFINER requires an explicit grant. */
 static inline unsigned kl_sql_function_roles(const struct kl_function *f, const struct kl_function_header *header) {
     unsigned initial = header->is_security_definer ? 0 : KL_POLICY_TO_PUBLIC & ~(unsigned)f->revoked;
-    return initial | kl_grantee_roles(f->granted);
+    return kl_grantee_roles(initial | f->granted) | (f->granted & KL_DENIED_TO_SERVICE);
 }
 /* Finds the routine that ALTER, DROP or GRANT names. Fails if the name is ambiguous or the kind is wrong. If there is
  * none, fails unless `may_be_missing` is true, in which case *ret is NULL. */

@@ -17,7 +17,7 @@ class State(TypedDict):
 
 
 def graph_of(user):
-    options = f"-c search_path=agent -c role={user}"
+    options = f"-c search_path=agent -c kalam.create_users=on -c kalam.as_user={user}"
     builder = StateGraph(State).add_node("reply", lambda state: {"messages": [state["messages"][-1].upper()]})
     connection = psycopg.connect(URL, user="backend", options=options, autocommit=True)
     return builder.add_edge(START, "reply").compile(PostgresSaver(connection))

@@ -78,6 +78,7 @@ export async function addPolicies(
     ],
     [details, `${columnOf(details, 'gone').name} IS NULL`],
   ]);
+  await here.rows(`GRANT USAGE ON SCHEMA ${namespace} TO authenticated`);
   await there.rows(`GRANT USAGE ON SCHEMA ${namespace} TO reader;
     GRANT SELECT ON ALL TABLES IN SCHEMA ${namespace} TO reader`);
   for (const t of schema.tables) {
