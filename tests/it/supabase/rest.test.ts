@@ -154,6 +154,13 @@ test('users have their partitions, and keys have none', async () => {
   }
 });
 
+test('a REVOKE from service_role applies to the secret key', async () => {
+  await server.root().all(`CREATE SHARED TABLE public.receipts (id INT PRIMARY KEY);
+    REVOKE ALL ON public.receipts FROM PUBLIC; REVOKE DELETE ON public.receipts FROM service_role`);
+  await dataOf(backend.from('receipts').insert({ id: 1 }));
+  assert.deepEqual(await failureOf(backend.from('receipts').delete().eq('id', 1)), [403, '42501']);
+});
+
 test('the secret key bypasses forced policies, and shares no plan with a service account', async () => {
   await root.all(`
     CREATE USER TABLE drafts (body TEXT);
