@@ -69,6 +69,7 @@ class Round {
     const own = this.schema.tables.filter(() => !this.hasPolicies && this.r.chance(0.5));
     await load(this.pair, this.schema, (t) => (own.includes(t) ? 'USER' : 'SHARED'), randomPath);
     for (const wire of [here, randomPath]) {
+      await wire.rows(`GRANT USAGE ON SCHEMA ${this.name} TO authenticated`);
       await wire.rows('SET ROLE reader');
       for (const t of own) {
         await copy(wire, t, copyText(t, t.rows >> 1, (t.rows >> 1) + 150));
