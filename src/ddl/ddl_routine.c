@@ -211,11 +211,6 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
     if (missing.warning[0] != '\0') {
         kl__ddl_add_warning(d, missing.warning);
     }
-    if (alter.trigger != NULL && kl_table_has_accounts(t) && trigger->type & KL_TRIGGER_DELETE) {
-        kl__ddl_add_warning(d,
-            "the trigger never fires for DELETE, because an erasure fires no triggers; use ON DELETE "
-            "CASCADE or OWNER_COLUMN");
-    }
     struct kl_buf clause = {0};
     if (alter.trigger != NULL && kl__is_sharded(d->run->engine) &&
         kl_trigger_mixes_tables(kl__writer_current()->cat, t, trigger, &clause)) {
