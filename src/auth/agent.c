@@ -6,6 +6,7 @@
  *       | u64 max reads | u64 max writes | i64 expires | i64 created | i64 used | i64 kept
  *       | s name | s namespace | s created by
  *   128 is added to the scopes if a service account or an administrator created the token.
+ *   64 is added if the token is restricted to its namespace, which requires format version 28.
  *
  * Integers are little-endian, `s` is a length-prefixed string, and times are microseconds since 1970. Using a token
  * does not write to the store. The time of use is recorded in memory under the token's id, as it is for login sessions,
@@ -19,6 +20,7 @@
 
 #define FORMAT 1
 #define FROM_BACKEND 128u
+#define RESTRICTED 64u
 #define BY_ID 1
 #define BY_USER KL_AGENT_BY_USER
 #define PREFIX_BYTES (sizeof(KL_AGENT_PREFIX) - 1)
@@ -56,7 +58,8 @@ void kl_agent_token_put(struct kl_batch *b, const struct kl_agent_token *t) {
     struct key key;
     kl_buf_u8(&record, FORMAT);
     kl_buf_append(&record, t->hash, sizeof(t->hash));
-    kl_buf_u8(&record, (uint8_t)(a->scopes | (a->is_from_backend ? FROM_BACKEND : 0)));
+    kl_buf_u8(&record,
+        (uint8_t)(a->scopes | (a->is_from_backend ? FROM_BACKEND : 0) | (a->only_ns[0] != '\0' ? RESTRICTED : 0)));
     kl_buf_le32(&record, t->epoch);
     kl_buf_le64(&record, a->max_reads);
     kl_buf_le64(&record, a->max_writes);
@@ -98,7 +101,7 @@ enum kl_rc kl_agent_token_decode(
     uint8_t format = kl_read_u8(&r);
     struct kl_slice hash = kl_read_bytes(&r, sizeof(t.hash));
     uint8_t scopes = kl_read_u8(&r);
-    t.agent.scopes = scopes & ~FROM_BACKEND;
+    t.agent.scopes = scopes & ~(FROM_BACKEND | RESTRICTED);
     t.agent.is_from_backend = scopes & FROM_BACKEND;
     t.epoch = kl_read_le32(&r);
     t.agent.max_reads = kl_read_le64(&r);
@@ -112,6 +115,12 @@ enum kl_rc kl_agent_token_decode(
     if (r.failed || r.ptr != r.end || format != FORMAT || name.len == 0 || name.len > KL_AGENT_NAME_MAX ||
         key.len < 4 + KL_AGENT_ID_BYTES || key.len > sizeof(struct key)) {
         return fail_corrupt(err);
+    }
+    if (scopes & RESTRICTED) {
+        if (t.ns.len == 0 || t.ns.len >= sizeof(t.agent.only_ns)) {
+            return fail_corrupt(err);
+        }
+        memcpy(t.agent.only_ns, t.ns.ptr, t.ns.len);
     }
     memcpy(t.hash, hash.ptr, sizeof(t.hash));
     memcpy(t.agent.name, name.ptr, name.len);

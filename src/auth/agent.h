@@ -41,6 +41,11 @@ enum kl_rc kl_agent_require_scope(
     const struct kl_session *s, enum kl_agent_scope scope, const char *action, struct kl_err *err);
 /* Returns KL_E_SCOPE if the session belongs to an agent, and otherwise KL_OK. Used for actions that no scope allows. */
 enum kl_rc kl_agent_reject(const struct kl_session *s, const char *action, struct kl_err *err);
+/* Returns false if the session's token is restricted to another namespace. The system namespaces, policies and SECURITY
+ * DEFINER functions are exempt. `ns` must be resolved (kl_cat_resolve_namespace). */
+bool kl_agent_reaches(const struct kl_session *s, struct kl_slice ns);
+/* Returns KL_E_PERMISSION_DENIED unless kl_agent_reaches is true. */
+enum kl_rc kl_agent_need_namespace(const struct kl_session *s, struct kl_slice ns, struct kl_err *err);
 
 /* ---- secrets ---- */
 /* Returns true if the token starts with the prefix of agent secrets. Does not validate the rest. */

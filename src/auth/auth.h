@@ -61,6 +61,7 @@ struct kl_agent {
     /* true if the token's user is a service account that may act for every user; used with user_role to check scopes */
     bool acts_for_all;
     bool is_from_backend; /* true if a service account or an administrator created the token */
+    char only_ns[65];     /* the namespace to which the token is restricted, or empty */
 };
 #define KL_REASON_MAX 500 /* maximum length of kl_session.reason in bytes */
 
@@ -555,11 +556,13 @@ bool kl_auth_has_policy_filter(const struct kl_session *s, const struct kl_table
 bool kl_auth_policies_restrict(const struct kl_session *s, const struct kl_table *t, unsigned commands);
 /* Returns KL_E_PERMISSION_DENIED unless the caller may read the whole partition, and therefore its statistics. */
 enum kl_rc kl_auth_may_read_all(const struct kl_session *s, const struct kl_table *t, struct kl_err *err);
+/* Returns KL_E_PERMISSION_DENIED if a reader of the table may not see its earlier row versions. */
+enum kl_rc kl_auth_may_read_history(const struct kl_session *s, const struct kl_table *t, struct kl_err *err);
 /* Returns true if the caller's role may write the table, and no rule restricts the rows that it deletes. */
 bool kl_auth_may_truncate(const struct kl_session *s, const struct kl_table *t);
 /* Returns the role to pass to kl_auth_may_read, kl_auth_may_write and kl_auth_may_alter for this table. If the table
  * has policies, or its row-level security was explicitly enabled or disabled, a service account that does not bypass
- * the policies is treated as the role user. */
+ * the policies is treated as the role user. So is a service account with FOR, on every shared table. */
 enum kl_role kl_auth_role_for_table(const struct kl_session *s, const struct kl_table *t);
 /* Returns true for a service account that may act for every user. This is the value of kl_session.acts_for_all in the
  * account's sessions. */

@@ -1,5 +1,6 @@
 /* Decides which callers are subject to a table's row-level security policies. The functions are stateless and may be
  * called from any thread. */
+#include "auth/agent.h"
 #include "auth/api_key.h"
 #include "auth/internal.h"
 #include "auth/privilege.h"
@@ -89,6 +90,17 @@ enum kl_rc kl_auth_may_read_all(const struct kl_session *s, const struct kl_tabl
     return kl_auth_may_read(kl_auth_role_for_table(s, t), t, err);
 }
 
+enum kl_rc kl_auth_may_read_history(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
+    if (t->type != KL_TABLE_SHARED || t->options.shares_history || s->in_definer || kl_auth_bypasses_policies(s)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for the history of SHARED table %s", t->qualified.ptr);
+    kl_err_hint(err,
+        "To show earlier and deleted rows to the table's readers, run ALTER TABLE %s SET (SHARE_HISTORY = true).",
+        t->qualified.ptr);
+    return KL_E_PERMISSION_DENIED;
+}
+
 bool kl_auth_may_truncate(const struct kl_session *s, const struct kl_table *t) {
     return !kl_auth_policies_restrict(s, t, KL_POLICY_SELECT | KL_POLICY_DELETE) &&
            kl_auth_has_privilege(s, t, KL_PRIVILEGE_DELETE, KL_WHOLE_TABLE) &&
@@ -97,11 +109,14 @@ bool kl_auth_may_truncate(const struct kl_session *s, const struct kl_table *t) 
 }
 
 bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t) {
+    if (!kl_agent_reaches(s, kl_slice_str(t->ns))) {
+        return false;
+    }
     return kl_auth_has_policy_filter(s, t) || kl_auth_may_read(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
 }
 
 bool kl_auth_sees_namespace(const struct kl_session *s, const char *ns) {
-    return kl_auth_may_use_namespace(s->role, kl_slice_str(ns), NULL) == KL_OK;
+    return kl_auth_may_use_namespace(s->role, kl_slice_str(ns), NULL) == KL_OK && kl_agent_reaches(s, kl_slice_str(ns));
 }
 
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command) {

@@ -1,5 +1,6 @@
 /* Decides which callers hold a privilege. See privilege.h. */
 #include "auth/privilege.h"
+#include "auth/agent.h"
 #include "auth/sequence_privilege.h"
 
 unsigned kl_auth_policy_role(const struct kl_session *s) {
@@ -101,6 +102,9 @@ bool kl_auth_may_execute(const struct kl_session *s, unsigned roles) {
 /* ---- namespaces ---- */
 
 static bool has_usage_as(const struct kl_session *s, unsigned grantee, const struct kl_cat *cat, struct kl_slice ns) {
+    if (!s->skips_usage && !kl_agent_reaches(s, ns)) {
+        return false;
+    }
     /* An agent's DDL is bound with the role of its user, but must not create a view of what the agent cannot name. */
     grantee = s->agent != NULL ? KL_GRANTEE_USER : grantee;
     if (grantee == KL_GRANTEES || s->in_definer || s->skips_usage) {
@@ -119,7 +123,8 @@ bool kl_auth_has_usage(const struct kl_session *s, const struct kl_cat *cat, str
     return has_usage_as(s, kl_auth_grantee(s), cat, ns);
 }
 
-enum kl_rc kl_auth_fail_usage(struct kl_slice ns, struct kl_err *err) {
+enum kl_rc kl_auth_fail_usage(const struct kl_session *s, struct kl_slice ns, struct kl_err *err) {
+    KL_TRY(kl_agent_need_namespace(s, ns, err));
     kl_fail(
         err, KL_E_PERMISSION_DENIED, "permission denied for schema %.*s: the USAGE privilege is required", KL_FMT(ns));
     kl_err_hint(err, "An administrator can open the schema with GRANT USAGE ON SCHEMA.");
@@ -128,7 +133,7 @@ enum kl_rc kl_auth_fail_usage(struct kl_slice ns, struct kl_err *err) {
 
 enum kl_rc kl_auth_need_usage(
     const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns, struct kl_err *err) {
-    return kl_auth_has_usage(s, cat, ns) ? KL_OK : kl_auth_fail_usage(ns, err);
+    return kl_auth_has_usage(s, cat, ns) ? KL_OK : kl_auth_fail_usage(s, ns, err);
 }
 
 bool kl_auth_has_select(const struct kl_session *s, const struct kl_cat *cat, const struct kl_table *t) {

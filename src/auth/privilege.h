@@ -38,7 +38,7 @@ bool kl_auth_has_function_usage(const struct kl_session *s, const struct kl_cat 
 /* Does the same for other objects. As for tables, an account that acts for a user keeps its own privilege. */
 bool kl_auth_has_usage(const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns);
 /* Reports that USAGE on the namespace is missing, and returns KL_E_PERMISSION_DENIED. */
-enum kl_rc kl_auth_fail_usage(struct kl_slice ns, struct kl_err *err);
+enum kl_rc kl_auth_fail_usage(const struct kl_session *s, struct kl_slice ns, struct kl_err *err);
 /* Calls kl_auth_fail_usage unless kl_auth_has_usage is true. */
 enum kl_rc kl_auth_need_usage(
     const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns, struct kl_err *err);

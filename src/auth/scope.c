@@ -70,6 +70,22 @@ enum kl_rc kl_agent_reject(const struct kl_session *s, const char *action, struc
     return KL_E_SCOPE;
 }
 
+bool kl_agent_reaches(const struct kl_session *s, struct kl_slice ns) {
+    return s->agent == NULL || s->agent->only_ns[0] == '\0' || s->in_definer || s->in_policy ||
+           kl_slice_ieq_str(ns, s->agent->only_ns) || kl_namespace_is_system(ns);
+}
+
+enum kl_rc kl_agent_need_namespace(const struct kl_session *s, struct kl_slice ns, struct kl_err *err) {
+    if (kl_agent_reaches(s, ns)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED,
+        "permission denied for namespace %.*s: token \"%s\" can access only namespace %s", KL_FMT(ns), s->agent->name,
+        s->agent->only_ns);
+    kl_err_hint(err, "The token's user can create a token without NAMESPACE, which can access all namespaces.");
+    return KL_E_PERMISSION_DENIED;
+}
+
 enum kl_rc kl_agent_fail_endpoint(struct kl_err *err) {
     return kl_fail(
         err, KL_E_SCOPE, "an agent token is accepted only at /mcp and /v1/streams/; log in to use other endpoints");

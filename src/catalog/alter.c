@@ -773,8 +773,17 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
         n->spec.options.row_security = alter->row_security;
         return KL_OK;
     case KL_ALTER_FORCE_ROW_SECURITY:
-        n->changed = n->spec.options.force_row_security != alter->force;
+        n->changed = alter->force ? !n->spec.options.force_row_security : !n->spec.options.declines_force;
         n->spec.options.force_row_security = alter->force;
+        n->spec.options.declines_force = !alter->force;
+        return KL_OK;
+    case KL_ALTER_SHARE_HISTORY:
+        n->changed = n->spec.options.shares_history != alter->shares_history;
+        n->spec.options.shares_history = alter->shares_history;
+        return KL_OK;
+    case KL_ALTER_SECURITY_INVOKER:
+        n->changed = n->spec.options.lacks_invoker;
+        n->spec.options.lacks_invoker = false;
         return KL_OK;
     }
     KL_UNREACHABLE();
@@ -843,7 +852,7 @@ enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct k
     struct kl_table *t;
     KL_TRY(kl_catalog__find_table(c, "alter", ns, name, &t, err));
     if (t->type == KL_TABLE_VIEW && alter->op != KL_ALTER_COMMENT && alter->op != KL_ALTER_RENAME_TABLE &&
-        alter->op != KL_ALTER_PRIVILEGES) {
+        alter->op != KL_ALTER_PRIVILEGES && alter->op != KL_ALTER_SECURITY_INVOKER) {
         return kl_fail(err, KL_E_INVALID_SQL, "\"%s.%s\" is a view and can only be changed with CREATE OR REPLACE VIEW",
             t->ns, t->name);
     }

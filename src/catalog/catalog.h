@@ -276,6 +276,9 @@ struct kl_table_options {
     enum kl_access access;             /* access level of a SHARED table */
     enum kl_row_security row_security; /* applies to SHARED tables and shared STREAM tables */
     bool force_row_security;           /* row-level security also applies to service accounts */
+    bool declines_force;               /* ALTER TABLE has stated NO FORCE ROW LEVEL SECURITY */
+    bool shares_history;               /* SHARED: users may read earlier row versions */
+    bool lacks_invoker;                /* VIEW: without security_invoker, users cannot read tables with policies */
     uint32_t owner_column;             /* SHARED: ID of the column that names each row's owner, or 0 if there is none */
     enum kl_on_erase on_erase;         /* used only if owner_column is set */
     bool shared_scope;                 /* STREAM: all users share one partition */
@@ -685,6 +688,8 @@ enum kl_alter_op {
     KL_ALTER_DEFERRAL,          /* sets `deferrable` and `initially_deferred` for the foreign key `column` */
     KL_ALTER_QUOTAS,            /* sets USER_WRITES, USER_BYTES or both to the values in `quotas` */
     KL_ALTER_HISTORY,           /* sets the retention period of earlier row versions to `history_seconds` */
+    KL_ALTER_SHARE_HISTORY,     /* sets the option SHARE_HISTORY to `shares_history` */
+    KL_ALTER_SECURITY_INVOKER,  /* gives a view the option security_invoker */
     KL_ALTER_TRIGGER,           /* removes the trigger named `column`, if any, and adds `trigger` unless it is NULL */
 };
 struct kl_alter {
@@ -720,6 +725,7 @@ struct kl_alter {
     enum kl_row_security row_security;
     bool force;
     bool disables;
+    bool shares_history;
     bool deferrable, initially_deferred;
     bool not_valid;    /* KL_ALTER_ADD_CHECK: the constraint applies only to rows that are written later */
     bool changes_keys; /* KL_ALTER_TYPE, KL_ALTER_DROP: the caller rebuilds or deletes the entries of keys */

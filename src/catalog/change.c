@@ -190,6 +190,11 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
     struct kl_buf rec;
     struct kl_table *t, spelled = kl_catalog__spec(spec);
     spelled.ns = kl_cat_namespace(kl_catalog__base(c), kl_slice_str(spec->ns))->name;
+    if (spec->options.shares_history && spec->type != KL_TABLE_SHARED) {
+        kl_fail(err, KL_E_INVALID_SQL, "SHARE_HISTORY is only supported for SHARED tables");
+        kl_err_hint(err, "Omit the option. Users can always read the history of their own partitions.");
+        return KL_E_INVALID_SQL;
+    }
     if (spec->options.history_seconds > 0 && !kl_table_is_stored(spec)) {
         return kl_fail(err, KL_E_INVALID_SQL, "HISTORY is only supported for USER and SHARED tables");
     }

@@ -208,8 +208,8 @@ static void row_security_json(const struct kl_table *t, struct kl_buf *out) {
     if (kl_table_has_row_security(t) || t->options.row_security == KL_ROW_SECURITY_DISABLED) {
         kl_buf_printf(out, ",\"row_security\":%s", kl_table_has_row_security(t) ? "true" : "false");
     }
-    if (t->options.force_row_security) {
-        kl_buf_puts(out, ",\"force_row_security\":true");
+    if (t->options.force_row_security || t->options.declines_force) {
+        kl_buf_printf(out, ",\"force_row_security\":%s", t->options.force_row_security ? "true" : "false");
     }
 }
 
@@ -312,6 +312,9 @@ void kl_table_options_json(const struct kl_table *t, const struct kl_table_optio
     }
     if (o->history_seconds > 0) {
         kl_buf_printf(out, ",\"history_seconds\":%u", o->history_seconds);
+    }
+    if (o->shares_history) {
+        kl_buf_puts(out, ",\"share_history\":true");
     }
     kl_buf_printf(out, ",\"deleted_retention_hours\":%u,\"compression\":\"zstd\"}", o->deleted_retention_hours);
 }

@@ -86,7 +86,7 @@ enum kl_rc kl_cat_create_view(struct kl_catalog *c, const struct kl_table_def *d
     struct kl_table spec = {.type = KL_TABLE_VIEW,
         .created_us = now_us,
         .updated_us = now_us,
-        .options = {.access = KL_ACCESS_PRIVATE, .storage_id = ""}};
+        .options = {.access = KL_ACCESS_PRIVATE, .storage_id = "", .lacks_invoker = def->options.lacks_invoker}};
     const struct kl_table *old = kl_cat_table(kl_catalog__base(c), def->ns, def->name);
     kl_batch_save_point(c->batch);
     enum kl_rc rc = KL_OK;

@@ -143,7 +143,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      --scope LIST       any of read, write, write:shared, define and topic,\n"
                              "                         separated by commas\n"
                              "      --expires TIME     lifetime of the token, such as 12h, 30d or never\n"
-                             "      --namespace NAME   namespace for the agent's unqualified table names\n"
+                             "      --namespace NAME   the only namespace that the agent can access\n"
                              "      --max-reads N      maximum number of rows read per hour\n"
                              "      --max-writes N     maximum number of rows written per hour\n"
                              "\n"

@@ -119,6 +119,12 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
         kl_buf_puts(out, "SET HISTORY ");
         kl_history_text(a->history_seconds, out);
         return;
+    case KL_ALTER_SHARE_HISTORY:
+        kl_buf_printf(out, "SET SHARE_HISTORY %s", a->shares_history ? "true" : "false");
+        return;
+    case KL_ALTER_SECURITY_INVOKER:
+        kl_buf_puts(out, "SET security_invoker");
+        return;
     case KL_ALTER_ROW_SECURITY:
         kl_buf_printf(out, "%s ROW LEVEL SECURITY", a->row_security == KL_ROW_SECURITY_ENABLED ? "ENABLE" : "DISABLE");
         return;

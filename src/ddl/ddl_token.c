@@ -1,6 +1,7 @@
 /* CREATE, ALTER and DROP TOKEN, which run as commands on the metadata writer. A user's tokens are managed by that user
  * and by accounts that may act as that user. A token's secret appears only in the result of CREATE TOKEN. */
 #include "auth/changes.h"
+#include "base/format.h"
 #include "ddl/ddl.h"
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
@@ -102,6 +103,9 @@ static enum kl_rc create_token(struct token_stmt *x, struct kl_batch *b, struct 
     const struct kl_plan *plan = x->stmt->bound.plan;
     const struct kl_plan_token *p = plan->token;
     struct kl_user u;
+    if (p->is_restricted) {
+        KL_TRY(kl_format_require(KL_FORMAT_0_3, "a token with NAMESPACE", err));
+    }
     KL_TRY(kl_user_get_in_batch(b, x->stmt->session.actor, arena, &u, err));
     if (u.token_epoch != x->actor_epoch) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
@@ -122,6 +126,9 @@ static enum kl_rc create_token(struct token_stmt *x, struct kl_batch *b, struct 
         .created_us = x->now_us,
     };
     memcpy(x->token.agent.name, plan->name.ptr, plan->name.len);
+    if (p->is_restricted) {
+        snprintf(x->token.agent.only_ns, sizeof(x->token.agent.only_ns), "%.*s", KL_FMT(p->ns));
+    }
     kl_agent_token_issue(&x->token, x->secret);
     kl_agent_token_put(b, &x->token);
     return KL_OK;

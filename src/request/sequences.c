@@ -135,14 +135,7 @@ static enum kl_rc check_owner(struct kl_cat *cat, const struct kl_session *s, st
     if (kl_table_is_sequence(t) && kl_cat_sequence_owner(cat, t, &owner) == NULL) {
         return kl_table_is_shared(t) && !s->in_definer ? kl_auth_reject_bound(s, "a standalone sequence", err) : KL_OK;
     }
-    if (owner != t) {
-        KL_TRY(may_change_counter(s, owner, err));
-    }
-
-    if (!kl_auth_is_bound(s)) {
-        return KL_OK;
-    }
-    return kl_sql_may_change_policy_source(&(struct kl_sql_ctx){.cat = cat, .session = s}, owner, err);
+    return owner != t ? may_change_counter(s, owner, err) : KL_OK;
 }
 
 /* Checks nextval() or setval() against the rules of a table that gets its IDs from the sequence. setval() chooses the

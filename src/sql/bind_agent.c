@@ -38,6 +38,7 @@ static enum kl_rc check_write(const struct kl_session *s, const struct kl_plan *
 
 static enum kl_rc check_new_table(const struct kl_session *s, const struct kl_table_def *def, struct kl_err *err) {
     KL_TRY(kl_auth_may_use_namespace(s->role, def->ns, err));
+    KL_TRY(kl_agent_need_namespace(s, def->ns, err));
     if (def->type != KL_TABLE_SHARED && !def->options.shared_scope) {
         return KL_OK;
     }
@@ -51,6 +52,7 @@ static enum kl_rc check_new_table(const struct kl_session *s, const struct kl_ta
 static enum kl_rc check_new_view(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     const struct kl_table *t;
     KL_TRY(kl_auth_may_use_namespace(s->role, p->create->ns, err));
+    KL_TRY(kl_agent_need_namespace(s, p->create->ns, err));
     if (p->replace) {
         KL_TRY(kl_agent_reject(s, "CREATE OR REPLACE VIEW", err));
     }

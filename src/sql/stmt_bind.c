@@ -259,7 +259,8 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
 }
 
 #define PATH_BYTES (1 + KL_SEARCH_PATH_MAX * (1 + 64))
-#define PREFIX_BYTES (190 + PATH_BYTES)
+#define TOKEN_BYTES (2 + 64) /* the namespace of a restricted token, between two markers */
+#define PREFIX_BYTES (190 + TOKEN_BYTES + PATH_BYTES)
 
 /* Builds the prefix of the plan cache key in `buf`. It encodes everything that a plan depends on other than the
  * fingerprint and the catalog version. */
@@ -277,6 +278,9 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
     if (!kl_time_is_utc(time) || time.iso_intervals || time.escapes_bytes) {
         int styles = time.iso_intervals | time.escapes_bytes << 1;
         n += (size_t)snprintf(buf + n, cap - n, "\4%u%+d,%d", time.zone, time.offset_minutes, styles);
+    }
+    if (s->agent != NULL && s->agent->only_ns[0] != '\0') {
+        n += (size_t)snprintf(buf + n, cap - n, "\6%s\6", s->agent->only_ns);
     }
 
     struct kl_slice ns = kl_sql_current_namespace(ctx->cat, s);

@@ -71,6 +71,7 @@ static enum kl_rc token_row(struct kl__sys *r, const struct kl_agent_token *t) {
     kl__sys_time(r, t->agent.expires_us);
     kl__sys_time(r, t->used_us);
     kl__sys_time(r, t->kept_us);
+    kl__sys_bool(r, t->agent.only_ns[0] != '\0');
     return kl__sys_rc(r);
 }
 

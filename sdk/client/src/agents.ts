@@ -33,7 +33,7 @@ export interface TokenOptions extends Budget {
   scope?: readonly Scope[];
   /** The token's lifetime as an interval, such as `'30 days'`. The default is 90 days. */
   expires?: string;
-  /** The default namespace for unqualified table names. */
+  /** The only namespace that the token can access. Without it, the token can access all namespaces. */
   namespace?: string;
 }
 

@@ -49,14 +49,17 @@ enum section {
     SECTION_FOREIGN_KEYS = 6, /* see foreign_key.c */
     SECTION_TRIGGERS = 7,     /* see routine.c */
     SECTION_VIEW = 8,         /* s query | s namespace of its unqualified names; required in a view */
-    SECTION_ROW_SECURITY = 9, /* u8 enum kl_row_security | u8 forced */
+    SECTION_ROW_SECURITY = 9, /* u8 enum kl_row_security | u8 enum force */
     /* v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK */
     SECTION_POLICIES = 10,
-    SECTION_PRIVILEGES = 11,  /* see privilege.c */
-    SECTION_UNVALIDATED = 12, /* for each CHECK constraint that is NOT VALID: v position */
-    SECTION_KEY_INCLUDE = 13, /* for each column in the INCLUDE clause of the primary key: v column ID */
+    SECTION_PRIVILEGES = 11,    /* see privilege.c */
+    SECTION_UNVALIDATED = 12,   /* for each CHECK constraint that is NOT VALID: v position */
+    SECTION_KEY_INCLUDE = 13,   /* for each column in the INCLUDE clause of the primary key: v column ID */
+    SECTION_SHARE_HISTORY = 14, /* u8 1 */
+    SECTION_NO_INVOKER = 15,    /* u8 1; the views of format 27 lack it, and so have security_invoker */
     N_SECTIONS
 };
+enum force { FORCE_UNSET, FORCE_ON, FORCE_OFF };
 enum table_flag { TABLE_USER_STORAGE = 1, TABLE_SHARED_SCOPE = 2, TABLE_EMPTIES = 4 };
 enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_UNCHANGED = 4, COLUMN_USER_TYPE = 8 };
 enum index_flag {
@@ -242,6 +245,8 @@ static void encode_policies(struct kl_buf *out, const struct kl_table *t) {
 /* Appends the content of an optional section, or nothing if the table does not need the section. */
 static void encode_section(struct kl_buf *out, const struct kl_table *t, enum section tag) {
     const struct kl_table_options *o = &t->options;
+    const enum force unforced = o->declines_force ? FORCE_OFF : FORCE_UNSET;
+    const enum force force = o->force_row_security ? FORCE_ON : unforced;
     if (tag == SECTION_COMMENT && t->comment) {
         kl_buf_lstr(out, kl_slice_str(t->comment));
     } else if (tag == SECTION_OWNER && o->owner_column != 0) {
@@ -264,9 +269,11 @@ static void encode_section(struct kl_buf *out, const struct kl_table *t, enum se
     } else if (tag == SECTION_VIEW && t->type == KL_TABLE_VIEW) {
         kl_buf_lstr(out, kl_slice_str(t->view_sql));
         kl_buf_lstr(out, kl_slice_str(t->view_ns));
-    } else if (tag == SECTION_ROW_SECURITY && (o->row_security != KL_ROW_SECURITY_UNSET || o->force_row_security)) {
+    } else if (tag == SECTION_ROW_SECURITY && (o->row_security != KL_ROW_SECURITY_UNSET || force != FORCE_UNSET)) {
         kl_buf_u8(out, (uint8_t)o->row_security);
-        kl_buf_u8(out, o->force_row_security);
+        kl_buf_u8(out, (uint8_t)force);
+    } else if ((tag == SECTION_SHARE_HISTORY && o->shares_history) || (tag == SECTION_NO_INVOKER && o->lacks_invoker)) {
+        kl_buf_u8(out, 1);
     } else if (tag == SECTION_POLICIES && t->n_policies > 0) {
         encode_policies(out, t);
     } else if (tag == SECTION_PRIVILEGES && !kl_table_has_initial_privileges(t)) {
@@ -840,10 +847,19 @@ static bool decode_section(struct decoder *d, enum section tag) {
         t->view_sql = decode_text(d, KL_CATALOG_RECORD_MAX);
         t->view_ns = decode_text(d, 64);
         return t->type == KL_TABLE_VIEW;
-    case SECTION_ROW_SECURITY:
+    case SECTION_ROW_SECURITY: {
         o->row_security = (enum kl_row_security)decode_number(d, 0, KL_ROW_SECURITY_DISABLED);
-        o->force_row_security = decode_number(d, 0, 1);
+        const enum force force = (enum force)decode_number(d, FORCE_UNSET, FORCE_OFF);
+        o->force_row_security = force == FORCE_ON;
+        o->declines_force = force == FORCE_OFF;
         return kl_table_is_shared(t);
+    }
+    case SECTION_SHARE_HISTORY:
+        o->shares_history = decode_number(d, 1, 1);
+        return t->type == KL_TABLE_SHARED;
+    case SECTION_NO_INVOKER:
+        o->lacks_invoker = decode_number(d, 1, 1);
+        return t->type == KL_TABLE_VIEW;
     case SECTION_POLICIES:
         return decode_policies(d) && (kl_table_is_shared(t) || t->type == KL_TABLE_USER);
     case SECTION_PRIVILEGES:

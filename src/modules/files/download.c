@@ -5,6 +5,7 @@
 #include "modules/files/internal.h"
 
 #include "modules/users/users.h"
+#include "sql/bind/policy/settings.h"
 #include "sql/sql.h"
 #include "storage/files/corrupt_files.h"
 #include "storage/files/encrypted_upload.h"
@@ -35,6 +36,7 @@ struct search {
 
 static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
     KL_TRY(kl_auth_need_select(&s->session, s->cat, s->table, err));
+    KL_TRY(kl_sql_need_force_choice(s->cat, &s->session, s->table, err));
     return kl_auth_has_policy_filter(&s->session, s->table)
                ? KL_OK
                : kl_auth_may_read(kl_auth_role_for_table(&s->session, s->table), s->table, err);
@@ -125,6 +127,17 @@ static enum kl_rc find_visible_row(
     return kl_iter_end(it, rc, err);
 }
 
+/* Checks that the caller may read an earlier row version that references the file. Returns KL_E_NOT_FOUND if no such
+ * version passes the scan's policy filter. */
+static enum kl_rc check_history_access(
+    const struct search *s, const struct kl_scan *scan, int64_t id, struct kl_err *err) {
+    if (!s->in_history) {
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(kl__history_check_file_visible(s->engine, scan, id, err));
+    return kl_auth_may_read_history(&s->session, s->table, err);
+}
+
 /* Checks that the caller can see a row that references the file, using the policy filter of a SELECT by the caller.
  * Returns KL_E_NOT_FOUND if no such row is visible, or KL_E_STALE_PLAN if the catalog has changed. */
 static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct kl_slice uses, struct kl_err *err) {
@@ -154,7 +167,7 @@ static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct
     struct kl_cat *now = kl_catalog_acquire(e->options.catalog);
     enum kl_rc rc =
         kl_cat_version(now) == kl_cat_version(s->cat) ? find_visible_row(e, &scan, uses, err) : KL_E_STALE_PLAN;
-    rc = rc == KL_E_NOT_FOUND && s->in_history ? kl__history_check_file_visible(e, &scan, id, err) : rc;
+    rc = rc == KL_E_NOT_FOUND ? check_history_access(s, &scan, id, err) : rc;
     kl_cat_release(now);
     kl_policy_state_deinit(&g);
     kl_snapshot_release(e->options.store, scan.snap);
@@ -181,9 +194,7 @@ static enum kl_rc find_referenced(
     bool has_policies = kl_auth_has_policy_filter(&s->session, s->table);
     enum kl_rc rc =
         has_policies ? check_policy_access(s, id, uses.prefix, err) : kl_kv_has(s->engine->options.store, &uses, err);
-    rc = rc == KL_E_NOT_FOUND && s->in_history && !has_policies
-             ? kl__history_check_file_visible(s->engine, &all, id, err)
-             : rc;
+    rc = rc == KL_E_NOT_FOUND && !has_policies ? check_history_access(s, &all, id, err) : rc;
     return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
 }
 
@@ -227,7 +238,7 @@ static enum kl_rc find_original(
     }
 
     /* A trigger copies an upload before any committed row references it. */
-    bool needs_no_row = is_own || s->session.role >= KL_ROLE_SERVICE || (ret->is_new && d->cmd->ctx->has_uploads);
+    bool needs_no_row = is_own || kl_auth_bypasses_policies(&s->session) || (ret->is_new && d->cmd->ctx->has_uploads);
     if (needs_no_row && !kl_auth_has_policy_filter(&s->session, s->table)) {
         return KL_OK;
     }

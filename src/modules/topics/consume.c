@@ -46,6 +46,8 @@ enum kl_rc kl__topic_may_use(
     struct kl_engine *e, const struct kl_session *s, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     struct kl_arena arena;
     struct kl_slice acts_for;
+    KL_TRY(kl_agent_need_namespace(s, ns, err));
+
     /* A forged message in auth.erasures would make other systems delete the data of another tenant's user. */
     bool is_mails = kl_slice_ieq_str(name, KL__MAILS_TOPIC);
     if (!kl_slice_ieq_str(ns, KL__MAILS_NAMESPACE) || !(is_mails || kl_slice_ieq_str(name, "erasures"))) {

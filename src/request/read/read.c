@@ -207,6 +207,8 @@ static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
 static enum kl_rc check_as_of(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
     struct kl_table *t;
     for (size_t i = 0; r->as_of != NULL && (t = kl_plan_next_table(p, &i)) != NULL;) {
+        /* The statement's caller decides, also for the tables of an inlined SECURITY DEFINER function. */
+        KL_TRY(t->options.history_seconds > 0 ? kl_auth_may_read_history(r->ctx.session, t, err) : KL_OK);
         KL_TRY(kl__as_of_check(r->as_of, t, r->view != NULL ? r->view->snap : r->snap, err));
     }
     return KL_OK;

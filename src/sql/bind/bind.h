@@ -72,10 +72,6 @@ enum kl_rc kl_sql__check_filter(
  * refer to. Sets *ret_uses to their enum kl_plan_uses. */
 enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
     uint16_t *ret_uses, struct kl_err *err);
-/* Fails with KL_E_PERMISSION_DENIED if the caller is subject to policies and some policy reads table t. Such a caller
- * may change t only through policies on t itself, because it could otherwise grant itself any membership. Call this for
- * callers whose role allows them to write or alter t. */
-enum kl_rc kl_sql_may_change_policy_source(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err);
 
 /* Calls `visit` for every SQL keyword. `category` is the catcode that pg_get_keywords() reports. */
 void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char category), void *ctx);

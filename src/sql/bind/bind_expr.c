@@ -602,7 +602,7 @@ static enum kl_rc check_type_usage(const struct kl_binder *b, const PgQuery__Typ
         kl_sql__report(b->ctx->misses_constants, true);
         return KL_OK;
     }
-    return kl_auth_fail_usage(resolved, err);
+    return kl_auth_fail_usage(b->ctx->session, resolved, err);
 }
 
 /* Returns true for NULL::unknown and 'text'::unknown, which is how PostgreSQL prints a literal without a type. */

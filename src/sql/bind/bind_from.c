@@ -151,6 +151,7 @@ static enum kl_rc bind_view_text(const struct kl_from_side *to, const struct kl_
     session.ns = kl_slice_str(view->view_ns);
     session.in_view = session.skips_usage = true;
     session.view_temporary = kl_temporary_number(kl_slice_str(view->ns));
+    ctx.view = view;
     ctx.n_cte_results = 0;
     ctx.users = kl_users_nested(ctx.users);
     ctx.session = &session;
@@ -178,8 +179,8 @@ static enum kl_rc bind_view(
         kl_sql__find_comment(kl_slice_str(view->view_sql), KL_PRIVATE_COMMENT) != NULL) {
         kl_fail_at(p->err, KL_E_PERMISSION_DENIED, position,
             "permission denied for view %s, whose owner's rights could not be imported", view->qualified.ptr);
-        kl_err_hint(p->err,
-            "To let users run it with their own privileges, replace it without the comment " KL_PRIVATE_COMMENT ".");
+        kl_err_hint(p->err, "To let users run it with their own privileges, replace it WITH (security_invoker = true) "
+                            "and without the comment " KL_PRIVATE_COMMENT ".");
         return KL_E_PERMISSION_DENIED;
     }
     KL_TRY(kl_planner__charge(p, strlen(view->view_sql)));

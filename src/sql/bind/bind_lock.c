@@ -125,8 +125,6 @@ static enum kl_rc add_lock(struct kl_binder *b, struct kl_row_lock lock, const s
     lock.update_policy_filter = *scan_filter;
     if (*scan_filter != NULL) {
         b->uses |= (*scan_filter)->uses;
-    } else if (kl_auth_is_bound(b->ctx->session)) {
-        KL_TRY(kl_sql_may_change_policy_source(b->ctx, lock.table, err));
     }
 
     for (size_t i = 0; i < sel->n_locks; i++) {

@@ -1,10 +1,12 @@
 /* Resolves relation and column names, and derives the names of result columns. A name that was created in quotes
  * preserves its case, but lookups are case-insensitive. */
+#include "auth/agent.h"
 #include "auth/privilege.h"
 #include "catalog/account_table.h"
 #include "catalog/pg_relations.h"
 #include "catalog/sequence.h"
 #include "sql/bind/binder.h"
+#include "sql/bind/policy/settings.h"
 #include "sql/bind/search_path.h"
 #include "sql/bind/supabase.h"
 #include "sql/expr/seq.h"
@@ -267,6 +269,24 @@ static enum kl_rc cover_all_users(const struct kl_sql_ctx *ctx, struct kl_table 
     return KL_OK;
 }
 
+/* Fails if a view without security_invoker reads a table whose policies filter a user's rows. PostgreSQL would use the
+ * owner's rights, so the result would silently differ. As there, only the innermost view counts. */
+static enum kl_rc check_invoker(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err) {
+    const struct kl_table *view = ctx->view;
+    if (view == NULL || !view->options.lacks_invoker || kl_auth_bypasses_policies(ctx->session) ||
+        !kl_auth_has_policy_filter(ctx->session, t)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED,
+        "permission denied for view %s: it lacks security_invoker, and reads table %s, which has policies",
+        view->qualified.ptr, t->qualified.ptr);
+    kl_err_hint(err,
+        "To apply each reader's policies, run ALTER VIEW %s SET (security_invoker = true). A SECURITY DEFINER function "
+        "can read all rows.",
+        view->qualified.ptr);
+    return KL_E_PERMISSION_DENIED;
+}
+
 enum kl_rc kl_sql__readable_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err) {
     *ret = name->ns.len == 0 ? find_step_result(ctx, name->name) : NULL;
@@ -282,6 +302,9 @@ enum kl_rc kl_sql__readable_table(
         return kl_fail_state(err, KL_E_PERMISSION_DENIED, KL_STATE_FEATURE_NOT_SUPPORTED,
             "a function in a policy must be SECURITY DEFINER to read view %s", (*ret)->qualified.ptr);
     }
+    KL_TRY(kl_agent_need_namespace(ctx->session, kl_slice_str((*ret)->ns), err)); /* a view needs no USAGE */
+    KL_TRY(kl_sql_need_force_choice(ctx->cat, ctx->session, *ret, err));
+    KL_TRY(check_invoker(ctx, *ret, err));
     if (ctx->users != KL_USERS_OWN && kl_table_has_owners(*ret)) {
         KL_TRY(cover_all_users(ctx, ret, err));
     } else {

@@ -436,6 +436,12 @@ static enum kl_rc parse_set(struct kl_parser *p, struct kl_table *t, struct kl_a
     if (kl_sql__at_quota_option(p)) {
         return set_quotas(p, a);
     }
+    if (kl_sql__take_identifier(p, "share_history")) {
+        a->op = KL_ALTER_SHARE_HISTORY;
+        KL_TRY(kl_sql__need_op(p, "="));
+        KL_TRY(kl_sql__take_flag(p, &a->shares_history));
+        return kl_sql__need_punct(p, ')');
+    }
     if (!kl_sql__take_identifier(p, "history")) {
         return set_owner(p, t, a);
     }
@@ -803,7 +809,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     struct kl_parser ahead = *p;
     if (t->type == KL_TABLE_VIEW && kl_sql__take(&ahead, "set") && ahead.tok.punct == '(') {
         kl_sql__advance(p);
-        return kl_sql__set_view_options(p, t);
+        return kl_sql__set_view_options(p, t, a);
     }
     ahead = *p;
     if (t->type == KL_TABLE_VIEW && (kl_sql__take(&ahead, "rename to") || kl_sql__take(&ahead, "owner to"))) {

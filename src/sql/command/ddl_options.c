@@ -11,7 +11,7 @@
 #define MAX_USER_WRITES 1000000000
 #define KNOWN_OPTIONS                                                                                                  \
     "TYPE, STORAGE_ID, USE_USER_STORAGE, FLUSH_POLICY, DELETED_RETENTION_HOURS, TTL_SECONDS, "                         \
-    "ACCESS_LEVEL, MAX_BUFFER, SCOPE, OWNER_COLUMN, ON_ERASE, HISTORY, USER_WRITES, USER_BYTES"
+    "ACCESS_LEVEL, MAX_BUFFER, SCOPE, OWNER_COLUMN, ON_ERASE, HISTORY, SHARE_HISTORY, USER_WRITES, USER_BYTES"
 
 static enum kl_rc duplicate_option(struct kl_parser *p, int at, const char *label) {
     return kl_sql__bad_table(p, at, "%s is specified more than once", label);
@@ -221,7 +221,7 @@ static enum kl_rc set_storage(struct kl_parser *p, struct kl_table_clauses *c, s
     return KL_OK;
 }
 
-static enum kl_rc set_flag(struct kl_parser *p, bool *ret) {
+enum kl_rc kl_sql__take_flag(struct kl_parser *p, bool *ret) {
     struct kl_slice text;
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &text));
@@ -309,13 +309,16 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_table_clauses *c) {
         return c->options.history_seconds > 0 ? duplicate_option(p, at, "HISTORY")
                                               : kl_sql__take_history(p, &c->options.history_seconds);
     }
+    if (kl_slice_ieq_str(name, "share_history")) {
+        return kl_sql__take_flag(p, &c->options.shares_history);
+    }
     if (kl_slice_ieq_str(name, "deleted_retention_hours")) {
         c->has_retention = true;
         return take_positive(p, "DELETED_RETENTION_HOURS", MAX_RETENTION_H, &c->options.deleted_retention_hours);
     }
     if (kl_slice_ieq_str(name, "use_user_storage")) {
         c->has_user_storage = true;
-        return set_flag(p, &c->options.use_user_storage);
+        return kl_sql__take_flag(p, &c->options.use_user_storage);
     }
     bool type = kl_slice_ieq_str(name, "type"), storage = kl_slice_ieq_str(name, "storage_id");
     bool flush = kl_slice_ieq_str(name, "flush_policy"), access = kl_slice_ieq_str(name, "access_level");

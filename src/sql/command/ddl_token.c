@@ -96,6 +96,7 @@ static enum kl_rc take_value(struct kl_parser *p, enum option option) {
     case EXPIRES:
         return take_expiry(p, &t->expires_us);
     case NAMESPACE:
+        t->is_restricted = true;
         KL_TRY(kl_sql__take_text(p, &t->ns));
         if (kl_cat_namespace(p->ctx->cat, kl_cat_resolve_namespace(p->ctx->cat, t->ns)) != NULL) {
             return KL_OK;

@@ -9,8 +9,7 @@
 #include "sql/depend/depend.h"
 #include "sql/depend/session_text.h"
 
-/* Consumes (security_invoker = true), which has no effect because views always run as their caller.
- * Rejects any other option. */
+/* Consumes (security_invoker = true). Rejects any other option, because a view cannot have its owner's rights. */
 static enum kl_rc take_options(struct kl_parser *p) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__need_punct(p, '('));
@@ -147,6 +146,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     KL_TRY(kl_sql__check_name_list(p, "CREATE VIEW"));
     KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {text.ptr}, .view = &name}));
     *def = (struct kl_table_def){.ns = name.ns, .name = name.name, .type = KL_TABLE_VIEW, .view_sql = text};
+    def->options.lacks_invoker = !is_invoker;
     p->plan->create = def;
     KL_TRY(kl_sql__plan_dup(p->plan,
         kl_cat_resolve_namespace(p->ctx->cat, kl_sql_current_namespace(p->ctx->cat, p->ctx->session)), &def->view_ns,
@@ -156,15 +156,18 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     return kl_sql__table_label(p, &name, &p->plan->name);
 }
 
-enum kl_rc kl_sql__set_view_options(struct kl_parser *p, const struct kl_table *view) {
+enum kl_rc kl_sql__set_view_options(struct kl_parser *p, struct kl_table *view, struct kl_alter *a) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
     KL_TRY(take_options(p));
     if (kl_sql__find_comment(kl_slice_str(view->view_sql), KL_PRIVATE_COMMENT) != NULL) {
         kl_fail(p->err, KL_E_UNSUPPORTED, "view %s was imported with its owner's rights", view->qualified.ptr);
-        kl_err_hint(p->err, "Replace the view without the comment " KL_PRIVATE_COMMENT ".");
+        kl_err_hint(
+            p->err, "Replace the view WITH (security_invoker = true) and without the comment " KL_PRIVATE_COMMENT ".");
         return KL_E_UNSUPPORTED;
     }
-    kl_sql__plan_no_op(p, "ALTER VIEW", "every view already runs with its caller's rights");
+    a->op = KL_ALTER_SECURITY_INVOKER;
+    p->plan->alter = a;
+    kl_sql__plan_set_table(p->plan, view);
     return kl_sql__need_end(p);
 }
 

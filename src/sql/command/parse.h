@@ -185,8 +185,10 @@ enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_index(struct kl_parser *p);
 /* Parses CREATE [OR REPLACE] [TEMPORARY] VIEW and binds the view's query. */
 enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary);
-/* Parses the options after ALTER VIEW .. SET, which can only confirm that the view runs as its caller. */
-enum kl_rc kl_sql__set_view_options(struct kl_parser *p, const struct kl_table *view);
+/* Parses the options after ALTER VIEW .. SET into `a`. They can only add security_invoker. */
+enum kl_rc kl_sql__set_view_options(struct kl_parser *p, struct kl_table *view, struct kl_alter *a);
+/* Consumes the value of a table option that is TRUE or FALSE. */
+enum kl_rc kl_sql__take_flag(struct kl_parser *p, bool *ret);
 /* Parses DROP VIEW with a single view. */
 enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p);
 /* Parses CREATE STORAGE. */

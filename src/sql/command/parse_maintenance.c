@@ -69,7 +69,6 @@ enum kl_rc kl_sql__parse_lock(struct kl_parser *p) {
 
     KL_TRY(kl_sql__lookup_table(p, &name, &t));
     KL_TRY(kl_auth_may_write(kl_auth_role_for_table(p->ctx->session, t), t, p->err));
-    KL_TRY(kl_sql_may_change_policy_source(p->ctx, t, p->err));
     if (is_access_share && kl_session_is_dump(p->ctx->session)) {
         return plan_no_op(p, "LOCK TABLE", NULL); /* pg_dump locks STREAM tables too, and would print each notice */
     }

@@ -170,6 +170,9 @@ static void put_options(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_puts(out, ", HISTORY = ");
         kl_history_text(o->history_seconds, out);
     }
+    if (o->shares_history) {
+        kl_buf_puts(out, ", SHARE_HISTORY = TRUE");
+    }
     if ((o->flush_rows > 0 && o->flush_rows != KL_FLUSH_NEVER) || o->flush_interval_s > 0) {
         kl_buf_puts(out, ", FLUSH_POLICY = '");
         if (o->flush_rows > 0) {
@@ -336,11 +339,11 @@ static void put_row_security(struct kl_buf *out, const struct kl_table *t) {
             }
         }
     }
-    if (t->options.force_row_security) {
+    if (t->options.force_row_security || t->options.declines_force) {
         /* FORCE ROW LEVEL SECURITY is printed last, because a service account cannot create policies once it is set */
         kl_buf_puts(out, ";\nALTER TABLE ");
         put_table(out, t);
-        kl_buf_puts(out, " FORCE ROW LEVEL SECURITY");
+        kl_buf_printf(out, " %s ROW LEVEL SECURITY", t->options.force_row_security ? "FORCE" : "NO FORCE");
     }
 }
 
@@ -367,7 +370,7 @@ static void put_view(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_puts(out, i ? ", " : "");
         put_name(out, t->cols[i].name);
     }
-    kl_buf_printf(out, ") AS %s", t->view_sql);
+    kl_buf_printf(out, ")%s AS %s", t->options.lacks_invoker ? "" : " WITH (security_invoker = true)", t->view_sql);
 }
 
 /* Prints a table with its indexes and comments, or a view with its comments and privileges. */

@@ -606,6 +606,7 @@ struct kl_sql_ctx {
     struct kl_plan_cache *cache;       /* plan cache, or NULL; must be NULL if there are cte_results */
     struct kl_cat *cat;
     const struct kl_session *session;
+    const struct kl_table *view; /* the innermost view whose query is being bound, or NULL */
     /* Set for a client's own statement over HTTP or a WebSocket: `*` includes the system columns, UPDATE and DELETE
      * need WHERE, and the count of a write omits unchanged rows. Never set for stored code or a migration. */
     bool http_options;

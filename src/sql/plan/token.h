@@ -8,6 +8,7 @@
 struct kl_plan_token {
     struct kl_slice user;           /* user named in FOR USER, or empty for the calling user */
     struct kl_slice ns;             /* namespace of the token; only CREATE sets ns, scopes and expires_us */
+    bool is_restricted;             /* CREATE has the option NAMESPACE */
     unsigned scopes;                /* bit mask of enum kl_agent_scope */
     int64_t expires_us;             /* expiration time, or 0 if the token never expires */
     uint64_t max_reads, max_writes; /* read and write limits; 0 means unlimited */

@@ -17,6 +17,9 @@
 
 #pragma GCC diagnostic error "-Wmissing-field-initializers"
 
+/* Added to an agent's scopes if its namespace follows. Such a token exists only from format version 28. */
+#define AGENT_RESTRICTED 64u
+
 /* ---- encoding ---- */
 
 void kl_connection_state_encode(const struct kl_connection *c, struct kl_buf *out) {
@@ -39,13 +42,17 @@ void kl_connection_state_encode(const struct kl_connection *c, struct kl_buf *ou
 static void put_agent(const struct kl_agent *a, struct kl_buf *out) {
     kl_buf_lstr(out, kl_slice_str(a->id));
     kl_buf_lstr(out, kl_slice_str(a->name));
-    kl_buf_varint(out, a->scopes);
+    bool is_restricted = a->only_ns[0] != '\0';
+    kl_buf_varint(out, a->scopes | (is_restricted ? AGENT_RESTRICTED : 0));
     kl_buf_varint(out, a->max_reads);
     kl_buf_varint(out, a->max_writes);
     kl_buf_varint(out, (uint64_t)a->expires_us);
     kl_buf_varint(out, a->user_role);
     kl_buf_varint(out, a->acts_for_all);
     kl_buf_varint(out, a->is_from_backend);
+    if (is_restricted) {
+        kl_buf_lstr(out, kl_slice_str(a->only_ns));
+    }
 }
 
 void kl_session_encode(const struct kl_session *s, struct kl_buf *out) {
@@ -135,8 +142,11 @@ static const struct kl_agent *read_agent(struct kl_reader *in, struct kl_agent *
     const enum kl_role user_role = read_role(in);
     const bool acts_for_all = read_bool(in);
     const bool is_from_backend = read_bool(in);
+    const struct kl_slice only_ns = scopes & AGENT_RESTRICTED ? read_name(in, sizeof(a->only_ns) - 1) : KL_S("");
 
-    *a = (struct kl_agent){"", "", scopes, max_reads, max_writes, expires_us, user_role, acts_for_all, is_from_backend};
+    *a = (struct kl_agent){"", "", scopes & ~AGENT_RESTRICTED, max_reads, max_writes, expires_us, user_role,
+        acts_for_all, is_from_backend, ""};
+    snprintf(a->only_ns, sizeof(a->only_ns), "%.*s", KL_FMT(only_ns));
     snprintf(a->id, sizeof(a->id), "%.*s", KL_FMT(id));
     snprintf(a->name, sizeof(a->name), "%.*s", KL_FMT(name));
     return a;

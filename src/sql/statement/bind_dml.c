@@ -1,7 +1,9 @@
 /* Binds UPDATE, DELETE and TRUNCATE. If the condition and the assignments are native expressions, the writer thread
  * evaluates them directly on the rows that the access path finds. Otherwise (with FROM, USING, WITH, subqueries or
  * catalog functions), a separate query determines the affected rows and their new values; see bind_source.c. */
+#include "auth/agent.h"
 #include "auth/privilege.h"
+#include "sql/bind/policy/settings.h"
 #include "sql/statement/write.h"
 
 enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char *verb, struct kl_err *err) {
@@ -20,11 +22,12 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
         }
         return kl_fail(err, KL_E_EXEC, "cannot %s view \"%s\"", action, t->name);
     }
+    KL_TRY(kl_agent_need_namespace(b->ctx->session, kl_slice_str(t->ns), err));
+    KL_TRY(kl_sql_need_force_choice(b->ctx->cat, b->ctx->session, t, err));
     if (kl_auth_has_policy_filter(b->ctx->session, t)) {
         return KL_OK;
     }
-    KL_TRY(kl_auth_may_write(kl_auth_role_for_table(b->ctx->session, t), t, err));
-    return kl_sql_may_change_policy_source(b->ctx, t, err);
+    return kl_auth_may_write(kl_auth_role_for_table(b->ctx->session, t), t, err);
 }
 
 enum kl_rc kl_sql__open_target(struct kl_binder *b, const PgQuery__RangeVar *v, const char *verb, struct kl_err *err) {

@@ -1,6 +1,7 @@
 /* Binds the privileges, CHECK constraints and policies that apply to UNDO on one table. They are those of INSERT,
  * UPDATE and DELETE, combined in one plan. */
 #include "auth/privilege.h"
+#include "sql/bind/policy/settings.h"
 #include "sql/plan/earlier_rows.h"
 #include "sql/plan/undo.h"
 #include "sql/statement/write.h"
@@ -12,6 +13,7 @@ static enum kl_rc bind_rules(
     const struct kl_session *s = b->ctx->session;
     struct kl_plan *p = b->plan;
     KL_TRY(kl_auth_need_select(s, b->ctx->cat, t, err));
+    KL_TRY(kl_sql_need_force_choice(b->ctx->cat, s, t, err));
     if (!kl_auth_has_policy_filter(s, t)) {
         KL_TRY(kl_auth_may_read(kl_auth_role_for_table(s, t), t, err));
     }

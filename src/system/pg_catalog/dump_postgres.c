@@ -328,9 +328,9 @@ void kl__dump_write_row_security(struct kl__dump *d, const struct kl__pg_object 
         put_object(d, "ALTER TABLE ", o);
         kl_buf_puts(d->text, " ENABLE ROW LEVEL SECURITY;\n");
     }
-    if (t->options.force_row_security) {
+    if (t->options.force_row_security || t->options.declines_force) {
         put_object(d, "ALTER TABLE ", o);
-        kl_buf_puts(d->text, " FORCE ROW LEVEL SECURITY;\n");
+        kl_buf_printf(d->text, " %s ROW LEVEL SECURITY;\n", t->options.force_row_security ? "FORCE" : "NO FORCE");
     }
     if (has_owners) {
         put_object(d, "CREATE POLICY own_rows ON ", o);

@@ -55,7 +55,8 @@ static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o
         COL(relchecks, t->n_checks), COL(relhasrules, !table), COL(relhastriggers, has_triggers(t)),
         COL(relrowsecurity, kl_table_has_row_security(t)), COL(relforcerowsecurity, t->options.force_row_security),
         COL(relreplident, table ? 'd' : 'n'));
-    if (r->catalog->for_dump && t->type == KL_TABLE_VIEW) { /* otherwise the view would bypass policies */
+    /* A dump always has the option, because the view would otherwise bypass policies in PostgreSQL. */
+    if (t->type == KL_TABLE_VIEW && (r->catalog->for_dump || !t->options.lacks_invoker)) {
         SET(r, COL(reloptions, "[\"security_invoker=true\"]"));
     }
     return KL_OK;

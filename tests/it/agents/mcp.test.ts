@@ -216,8 +216,9 @@ test('tool errors include advice on how to correct the call', async () => {
   assert.match(await agent.fails('query', { sql: 'SELECT titel FROM notes' }), /"titel".*Perhaps.*notes\.title/);
   assert.match(await agent.fails('query', { sql: 'SELECT * FROM nots' }), /Perhaps you meant app\.notes/);
   assert.match(await agent.fails('query', { sql: 'SELECT colour FROM notes' }), /Use the schema tool to list/);
+  const unrestricted = await Agent.create(alice, 'unrestricted');
   assert.match(
-    await agent.fails('query', { sql: 'SELECT * FROM public.notes' }),
+    await unrestricted.fails('query', { sql: 'SELECT * FROM public.notes' }),
     /app\.notes\. Use the qualified name\.$/,
   );
   const write = (...all: string[]) => agent.fails('write', { statements: all.map((sql) => ({ sql })), reason: 'x' });

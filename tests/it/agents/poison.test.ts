@@ -46,7 +46,7 @@ before(async () => {
     CREATE TABLE app.menu (id SERIAL PRIMARY KEY, body TEXT) WITH (${shared}, ACCESS_LEVEL = 'PUBLIC');
     CREATE POLICY own ON app.posts USING (owner = CURRENT_USER());
     ${publicTables.map((name) => `CREATE POLICY everybody ON ${name} USING (TRUE);`).join('')}
-    CREATE VIEW app.everything AS SELECT id, body FROM app.notes UNION ALL SELECT id, body FROM app.payroll;
+    CREATE VIEW app.everything WITH (security_invoker) AS SELECT id, body FROM app.notes UNION ALL SELECT id, body FROM app.payroll;
     CREATE VIEW app.links AS SELECT id, FILE_URL(scan, 3600) AS link FROM app.papers;
     CREATE TOPIC app.events; ALTER TOPIC app.events ADD SOURCE app.board ON INSERT;
     CREATE TOPIC app.mail; PUBLISH TO app.mail VALUE '${FOREIGN}';

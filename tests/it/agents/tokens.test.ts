@@ -55,6 +55,7 @@ test('a token acts as its user in its namespace, and is listed only for that use
     name: 'first',
     scope: 'read, write',
     namespace_id: 'app',
+    is_restricted: true,
     max_reads: '77',
     max_writes: '10000',
     created_by: 'ann',

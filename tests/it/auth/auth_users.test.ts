@@ -29,7 +29,7 @@ const SCHEMA = `
   create table members (
     team bigint references teams on delete cascade, member uuid references profiles on delete cascade);
   create table events (id uuid, what text);
-  create view known as select id from profiles;
+  create view known with (security_invoker) as select id from profiles;
   create function add_member() returns trigger language plpgsql as $$
     begin insert into public.members values (new.id, new.owner); return new; end $$;
   create trigger add_member after insert on teams for each row execute function add_member();

@@ -451,7 +451,7 @@ class World {
       CREATE INDEX ON app.posts (secret);
       CREATE POLICY own ON app.posts
         USING (owner = CURRENT_USER() OR owner IN (SELECT owner FROM shares WHERE reader = CURRENT_USER()));
-      CREATE VIEW app.every_post AS SELECT owner, secret FROM app.posts;
+      CREATE VIEW app.every_post WITH (security_invoker) AS SELECT owner, secret FROM app.posts;
       CREATE SHARED TABLE app.invoices (id INT PRIMARY KEY, owner TEXT, secret TEXT);
       CREATE POLICY own ON app.invoices USING (owner = CURRENT_USER());
       ALTER TABLE app.invoices FORCE ROW LEVEL SECURITY;

@@ -161,7 +161,7 @@ describe('history', { concurrency: false }, () => {
   }, async () => {
     await root.all(`CREATE TABLE h.members (who TEXT PRIMARY KEY);
       CREATE TABLE h.posts (id INT PRIMARY KEY, author TEXT, text TEXT, file FILE)
-        WITH (HISTORY = '1 day', OWNER_COLUMN = 'author');
+        WITH (HISTORY = '1 day', SHARE_HISTORY = true, OWNER_COLUMN = 'author');
       CREATE POLICY reads ON h.posts FOR SELECT
         USING (text <> 'draft' AND EXISTS (SELECT FROM h.members WHERE who = CURRENT_USER));
       CREATE POLICY own ON h.posts USING (author = CURRENT_USER);

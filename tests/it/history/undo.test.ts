@@ -199,7 +199,10 @@ describe('undoing one change', () => {
   });
 
   test("restores another user's file, but gives no access to other files", async () => {
-    const t = await table('id INT PRIMARY KEY, is_open BOOLEAN, f FILE', "TYPE = 'SHARED', HISTORY = '1 day'");
+    const t = await table(
+      'id INT PRIMARY KEY, is_open BOOLEAN, f FILE',
+      "TYPE = 'SHARED', HISTORY = '1 day', SHARE_HISTORY = true",
+    );
     await root.ok(`CREATE POLICY p ON ${t} USING (is_open OR current_user = 'ann')`);
     await uploadOk(ann, `INSERT INTO ${t} VALUES (1, TRUE, FILE("f"))`, { f: 'minutes' });
     await uploadOk(ann, `INSERT INTO ${t} VALUES (2, FALSE, FILE("f"))`, { f: 'secret' });

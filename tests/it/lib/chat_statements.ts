@@ -54,7 +54,7 @@ export const chatSchema = `${chatTables}
   CREATE TABLE team.notes (id BIGINT PRIMARY KEY, room BIGINT, body TEXT, data JSONB, refs BIGINT[]);
   CREATE INDEX ON team.notes (room, id);
   CREATE POLICY edit ON team.notes USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
-  CREATE VIEW team.inbox AS SELECT r.id AS room, r.name,
+  CREATE VIEW team.inbox WITH (security_invoker) AS SELECT r.id AS room, r.name,
     (SELECT count(*) FROM team.messages m WHERE m.room = r.id) AS total FROM team.rooms r;
   CREATE FUNCTION team.total(r BIGINT) RETURNS BIGINT STABLE LANGUAGE sql
     AS 'SELECT count(*) FROM team.messages WHERE room = r';

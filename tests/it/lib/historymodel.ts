@@ -17,7 +17,7 @@ export const schema = `CREATE NAMESPACE m;
   CREATE INDEX tags_by_history ON m.tags (h);
   CREATE TABLE m.plain (h INT, id INT, v TEXT, n INT, PRIMARY KEY (h, id)) WITH (TYPE = 'USER');
   CREATE TABLE m.board (h INT, id INT, v TEXT, n INT, who TEXT DEFAULT CURRENT_USER, PRIMARY KEY (h, id))
-    WITH (TYPE = 'SHARED', HISTORY = '7 days');
+    WITH (TYPE = 'SHARED', HISTORY = '7 days', SHARE_HISTORY = true);
   CREATE POLICY own ON m.board USING (who = CURRENT_USER)`;
 export const tables = ['notes', 'items', 'tags', 'plain', 'board'] as const;
 export type Table = (typeof tables)[number];

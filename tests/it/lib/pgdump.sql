@@ -63,8 +63,8 @@ CREATE TRIGGER note AFTER INSERT OR UPDATE OF team ON posts FOR EACH ROW WHEN (N
   EXECUTE FUNCTION note();
 CREATE TRIGGER disabled AFTER INSERT ON posts REFERENCING NEW TABLE added EXECUTE FUNCTION note('it''s', 1);
 ALTER TABLE posts DISABLE TRIGGER disabled;
-CREATE VIEW visible AS SELECT * FROM posts;
-CREATE VIEW counted (team, how_many) AS SELECT teams.name, count(*) FROM teams JOIN visible v ON v.team = teams.id
+CREATE VIEW visible WITH (security_invoker) AS SELECT * FROM posts;
+CREATE VIEW counted (team, how_many) WITH (security_invoker) AS SELECT teams.name, count(*) FROM teams JOIN visible v ON v.team = teams.id
   GROUP BY teams.id;
 CREATE VIEW a_loud AS WITH posts AS (SELECT team FROM counted) SELECT shout(team) FROM posts;
 CREATE VIEW a_position AS SELECT teams.id, last_value FROM "Teams", tens;

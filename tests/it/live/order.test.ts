@@ -181,7 +181,7 @@ test('the sort keys of a view or function, and the unselected ones of an allowed
   await listed.root().all(`CREATE TABLE staff (badge TEXT PRIMARY KEY, name TEXT, salary INT);
     CREATE POLICY see ON staff USING (true);
     INSERT INTO staff VALUES ('secret-a', 'ann', 71717171), ('secret-b', 'bob', 61616161);
-    CREATE VIEW ranking AS SELECT name FROM staff ORDER BY salary DESC;
+    CREATE VIEW ranking WITH (security_invoker) AS SELECT name FROM staff ORDER BY salary DESC;
     CREATE FUNCTION best() RETURNS TABLE (name TEXT) LANGUAGE sql STABLE AS 'SELECT name FROM staff ORDER BY salary DESC';
     ${queries.map((sql, i) => `ALLOW STATEMENT q${i} AS $$${sql}$$`).join(';')}`);
 

@@ -105,7 +105,7 @@ before(async () => {
     CREATE TABLE c.members (who TEXT, room INT, PRIMARY KEY (who, room));
     CREATE TABLE c.posts (id INT PRIMARY KEY, room INT, title TEXT UNIQUE, body TEXT, e EMBEDDING(3));
     CREATE TABLE c.own (id INT PRIMARY KEY, title TEXT) WITH (TYPE = 'USER');
-    CREATE VIEW c.newest AS SELECT id, title FROM c.posts ORDER BY id DESC LIMIT 3;
+    CREATE VIEW c.newest WITH (security_invoker) AS SELECT id, title FROM c.posts ORDER BY id DESC LIMIT 3;
     CREATE POLICY members ON c.posts USING (room IN (SELECT room FROM c.members WHERE who = current_user_id()));
     INSERT INTO c.members VALUES ('ann', 1), ('ann', 2), ('canary', 9);
     INSERT INTO c.posts SELECT i, 1 + i % 2, i::text, 'a walk in the garden', ${point(0.5)}

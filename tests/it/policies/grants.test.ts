@@ -120,7 +120,7 @@ test('only CREATE SCHEMA starts without USAGE, unless default privileges grant i
 
 test('revoking USAGE closes every path to the objects of a schema', async (t) => {
   await root.all(`CREATE USER TABLE p.t (id SERIAL PRIMARY KEY, f FILE, content DOCUMENT);
-    CREATE VIEW p.v AS SELECT id FROM p.t;
+    CREATE VIEW p.v WITH (security_invoker) AS SELECT id FROM p.t;
     CREATE STREAM TABLE p.s (id INT) WITH (TTL_SECONDS = 60);
     CREATE TYPE p.mood AS ENUM ('calm'); CREATE DOMAIN p.n AS INT;
     CREATE FUNCTION p.f() RETURNS INT STABLE RETURN 1; CREATE PROCEDURE p.run() LANGUAGE sql AS 'SELECT 1';
@@ -191,7 +191,7 @@ test('stored definitions can use a closed schema, also after a dump and a restor
     CREATE TRIGGER stamp BEFORE INSERT ON notes FOR EACH ROW WHEN (NEW.m = 'calm'::hid.mood)
       EXECUTE FUNCTION hid.stamp();
     CREATE POLICY own ON notes USING (id IN (SELECT id FROM hid.ids) AND id = hid.one() AND m = 'calm'::hid.mood);
-    CREATE VIEW ids AS SELECT id + hid.one() AS id FROM hid.ids;
+    CREATE VIEW ids WITH (security_invoker) AS SELECT id + hid.one() AS id FROM hid.ids;
     CREATE FUNCTION one() RETURNS SETOF hid.ids SECURITY DEFINER LANGUAGE sql AS 'SELECT id + 2 FROM hid.ids';
     GRANT EXECUTE ON FUNCTION one TO authenticated; GRANT USAGE ON SCHEMA hid TO anon`);
   const copies = await Promise.all([Server.start(), Server.start()]);
@@ -217,7 +217,7 @@ test('a view has privileges, which its replacements and copies keep', async (t) 
   t.after(() => Promise.all(servers.map((each) => each.stop())));
   const [owner, user] = [servers[0].root(), await servers[0].createUser('ann')];
   await owner.all(`CREATE USER TABLE v.notes (id INT PRIMARY KEY);
-    CREATE VIEW v.ids AS SELECT id, 'secret' AS k FROM v.notes; CREATE VIEW outer_ids AS SELECT * FROM v.ids;
+    CREATE VIEW v.ids WITH (security_invoker) AS SELECT id, 'secret' AS k FROM v.notes; CREATE VIEW outer_ids AS SELECT * FROM v.ids;
     CREATE FUNCTION first_key() RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT min(k) FROM v.ids); END'`);
   const reads = ['SELECT * FROM v.ids', 'SELECT * FROM outer_ids', 'SELECT first_key()'];
   reads.push('DELETE FROM v.notes WHERE id IN (SELECT id FROM v.ids)', 'COPY (SELECT * FROM v.ids) TO STDOUT');
@@ -238,7 +238,7 @@ test('a view has privileges, which its replacements and copies keep', async (t) 
   for (const sql of reads) await assert.rejects(wire.rows(sql), /permission denied for view ids/, sql);
   await Promise.all([wire.close(), socket.close()]);
 
-  await owner.all(`CREATE OR REPLACE VIEW v.ids AS SELECT id, 'new' AS k FROM v.notes; ALTER VIEW v.ids RENAME TO keys;
+  await owner.all(`CREATE OR REPLACE VIEW v.ids WITH (security_invoker) AS SELECT id, 'new' AS k FROM v.notes; ALTER VIEW v.ids RENAME TO keys;
     CREATE VIEW v.early AS SELECT 1::int AS n;
     ALTER DEFAULT PRIVILEGES IN SCHEMA v REVOKE SELECT ON TABLES FROM PUBLIC;
     CREATE VIEW v.late AS SELECT 1 AS n; CREATE OR REPLACE VIEW v.early AS SELECT 2::int AS n`);
@@ -290,11 +290,11 @@ test('a script of pg_dump keeps its restrictions', async () => {
     CREATE VIEW public.imported AS ${lookalike}`);
   await admin.rows('RESET ALL; GRANT SELECT ON imported TO authenticated');
   await ann.fail('SELECT * FROM imported', 'PERMISSION_DENIED', /could not be imported/);
-  await admin.rows('CREATE OR REPLACE VIEW all_wallets AS SELECT name FROM wallets');
+  await admin.rows('CREATE OR REPLACE VIEW all_wallets WITH (security_invoker) AS SELECT name FROM wallets');
   for (const sql of [
     'GRANT INSERT ON own_wallets TO PUBLIC',
     'GRANT ALL ON own_wallets, own_wallets TO anon, service_role',
-    'CREATE OR REPLACE VIEW own_wallets AS SELECT name FROM wallets',
+    'CREATE OR REPLACE VIEW own_wallets WITH (security_invoker) AS SELECT name FROM wallets',
   ]) {
     await admin.rows(`${sql}; SELECT * FROM own_wallets`);
     await ann.fail('SELECT * FROM own_wallets', 'PERMISSION_DENIED', /view own_wallets: the SELECT privilege/);

@@ -21,7 +21,8 @@ beforeEach(() =>
   root.all(`DROP NAMESPACE IF EXISTS t CASCADE; CREATE NAMESPACE t;
     CREATE TABLE t.rooms (id INT PRIMARY KEY, owner TEXT);
     CREATE TABLE t.members (who TEXT, room INT, active BOOLEAN, PRIMARY KEY (who, room));
-    CREATE TABLE t.messages (id INT PRIMARY KEY, room INT, body TEXT DEFAULT 'hello') WITH (HISTORY = '1 day');
+    CREATE TABLE t.messages (id INT PRIMARY KEY, room INT, body TEXT DEFAULT 'hello')
+      WITH (HISTORY = '1 day', SHARE_HISTORY = true);
     INSERT INTO t.rooms VALUES (1, 'ann'), (2, 'ben'), (3, 'ben'), (4, 'ben');
     INSERT INTO t.members VALUES ('ann', 2, TRUE), ('ann', 3, FALSE),
       ('ben', 1, TRUE), ('ben', 3, TRUE), ('ben', 4, TRUE);

@@ -226,7 +226,7 @@ for (const type of ['user', 'shared']) {
     const t = `app.${type}_plans`;
     const upgrade = `UPDATE ${t} SET plan = 'pro' WHERE id = 1`;
     await root.all(`CREATE ${type} TABLE ${t} (id SERIAL PRIMARY KEY, title TEXT, plan TEXT DEFAULT 'free', f FILE)
-      WITH (HISTORY = '1 day'); CREATE VIEW ${t}_view AS SELECT id FROM ${t}`);
+      WITH (HISTORY = '1 day'); CREATE VIEW ${t}_view WITH (security_invoker) AS SELECT id FROM ${t}`);
     if (type === 'shared') {
       assert.match(await root.message(`GRANT ALL ON ${t} TO authenticated`), /also need CREATE POLICY/);
       await denied(`SELECT * FROM ${t}`, /denied/);

@@ -49,7 +49,7 @@ test('the hint names a missing setting as a cause of a failed policy', async () 
 
 test('with row_security off, a statement fails instead of omitting rows', async () => {
   const query = await createTable('exported', "tenant = 'acme'");
-  await root.ok(`CREATE VIEW t.exported_ids AS ${query}`);
+  await root.ok(`CREATE VIEW t.exported_ids WITH (security_invoker) AS ${query}`);
   const wire = await Wire.connect(server, { user: 'backend' });
   await wire.rows('SET row_security = false');
   assert.equal(await ids(wire, query), '1,2');
@@ -104,6 +104,7 @@ test('a policy sees the settings of trusted logins only', async () => {
 
 test('FORCE applies policies to service accounts, in cached plans and in live queries', async () => {
   const query = await createTable('forced', `tenant = ${TENANT}`);
+  await backend.ok('ALTER TABLE t.forced NO FORCE ROW LEVEL SECURITY');
   const wire = await Wire.connect(server, { user: 'backend' });
   const flag = "SELECT relforcerowsecurity FROM pg_catalog.pg_class WHERE relname = 'forced'";
   const copies = ['SELECT id FROM t.forced', 'SELECT id, count(*) FROM t.forced GROUP BY id'].map(
@@ -207,7 +208,7 @@ test('errors do not reveal the columns of a closed table', async () => {
 
 test('durations are rounded under a policy', async () => {
   const query = await createTable('timed', 'id = 1');
-  await root.all(`CREATE VIEW t.timed_view AS ${query}; CREATE USER TABLE t.own (id INT)`);
+  await root.all(`CREATE VIEW t.timed_view WITH (security_invoker) AS ${query}; CREATE USER TABLE t.own (id INT)`);
   const timer = await server.createUser('timer');
   for (const text of [
     query,
@@ -297,7 +298,8 @@ test('an ALTER TABLE that rewrites rows neither changes nor breaks a policy', as
 });
 
 test('a bound service account cannot lock a table that it may not write', async () => {
-  await root.all('CREATE TABLE t.members (doc INT PRIMARY KEY); INSERT INTO t.members VALUES (1)');
+  await root.all(`CREATE TABLE t.members (doc INT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC');
+    INSERT INTO t.members VALUES (1)`);
   await createTable('guarded', 'id IN (SELECT doc FROM t.members)');
   const tenant = await server.login('tenant');
   assert.equal(await ids(tenant, 'SELECT doc FROM t.members'), '1');

@@ -23,7 +23,7 @@ const SCHEMA = `CREATE EXTENSION pg_cron;
   CREATE SHARED TABLE t (id INT PRIMARY KEY, n INT);
   CREATE POLICY everyone ON t USING (true);
   INSERT INTO t VALUES (1, 1), (2, 1), (3, 2);
-  CREATE VIEW groups AS ${GROUPS};
+  CREATE VIEW groups WITH (security_invoker) AS ${GROUPS};
   CREATE USER TABLE results (n INT, c BIGINT);
   CREATE FUNCTION invoker() RETURNS void LANGUAGE plpgsql AS $$ BEGIN INSERT INTO results ${GROUPS}; END $$;
   CREATE FUNCTION definer() RETURNS BIGINT LANGUAGE plpgsql SECURITY DEFINER AS $$

@@ -44,7 +44,7 @@ before(async () => {
   await define('rooms', 'id INT PRIMARY KEY, name TEXT, parent INT REFERENCES rooms');
   await root.all(`
     INSERT INTO rooms SELECT i, 'room ' || i, nullif(i / 2, 0) FROM generate_series(1, 8) i;
-    CREATE VIEW names AS SELECT name FROM rooms WHERE id = 1;
+    CREATE VIEW names WITH (security_invoker) AS SELECT name FROM rooms WHERE id = 1;
     CREATE FUNCTION me() RETURNS text LANGUAGE sql STABLE
       AS $$SELECT concat_ws(' ', auth.role(), CASE auth.role() WHEN 'authenticated' THEN current_user_id()
         ELSE auth.uid()::text END)$$`);
@@ -132,7 +132,7 @@ test('native endpoints neither delete an account nor reveal a schema that is not
 test('users have their partitions, and keys have none', async () => {
   await root.all(`
     CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT);
-    CREATE VIEW all_notes AS SELECT id FROM notes;
+    CREATE VIEW all_notes WITH (security_invoker) AS SELECT id FROM notes;
     CREATE FUNCTION add_note() RETURNS void LANGUAGE sql SECURITY DEFINER AS $$INSERT INTO notes VALUES (9, '')$$;
     GRANT EXECUTE ON FUNCTION add_note TO PUBLIC`);
   await dataOf(ada.from('notes').insert({ id: 1, body: 'private' }));

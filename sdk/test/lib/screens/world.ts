@@ -21,8 +21,8 @@ function routines(random: Random): string[] {
   const qualified = (order: string) => order.replace(/\b(id|body)\b/g, 'm.$1');
   const returns = 'RETURNS TABLE (id BIGINT, room INT, body TEXT) STABLE';
   return [
-    `CREATE OR REPLACE VIEW app.ranked AS ${select()}`,
-    `CREATE OR REPLACE VIEW app.newest AS ${select()} LIMIT 10`,
+    `CREATE OR REPLACE VIEW app.ranked WITH (security_invoker) AS ${select()}`,
+    `CREATE OR REPLACE VIEW app.newest WITH (security_invoker) AS ${select()} LIMIT 10`,
     `CREATE OR REPLACE FUNCTION app.inbox() ${returns} LANGUAGE sql AS $$ ${select()} LIMIT 15 $$`,
     `CREATE OR REPLACE FUNCTION app.looped() ${returns} LANGUAGE plpgsql AS $$ BEGIN RETURN QUERY ${select()}; END $$`,
   ];

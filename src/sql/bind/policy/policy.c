@@ -266,10 +266,6 @@ static const struct kl_table *find_reader(const struct kl_cat *cat, read_test *m
     return NULL;
 }
 
-static bool is_same(const struct kl_table *read, bool is_negated, const struct kl_table *t) {
-    return read->id == t->id;
-}
-
 static bool is_same_and_negated(const struct kl_table *read, bool is_negated, const struct kl_table *t) {
     return is_negated && read->id == t->id;
 }
@@ -285,21 +281,4 @@ const struct kl_table *kl_policy__negated_table(
 
 const struct kl_table *kl_policy__negating_reader(const struct kl_cat *cat, const struct kl_table *t) {
     return find_reader(cat, is_same_and_negated, t);
-}
-
-enum kl_rc kl_sql_may_change_policy_source(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err) {
-    if (t->type != KL_TABLE_SHARED || ctx->session->in_definer || kl_auth_bypasses_policies(ctx->session)) {
-        return KL_OK;
-    }
-    const struct kl_table *reader = find_reader(ctx->cat, is_same, t);
-    if (reader == NULL) {
-        return KL_OK;
-    }
-    kl_fail(err, KL_E_PERMISSION_DENIED,
-        "a policy of %s reads table %s, so a service account that is restricted to specific users cannot modify that "
-        "table",
-        reader->qualified.ptr, t->qualified.ptr);
-    kl_err_hint(
-        err, "Create policies on that table that define what the account may write, or use an account without FOR.");
-    return KL_E_PERMISSION_DENIED;
 }

@@ -390,7 +390,7 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
     const struct kl_function *f = chosen->is.function;
     const struct kl_qualified name = {chosen->is.ns, f->name};
     if (b->definition_ns == NULL && !kl_auth_has_function_usage(ctx->session, ctx->cat, kl_slice_str(name.ns))) {
-        return kl_auth_fail_usage(kl_slice_str(name.ns), err);
+        return kl_auth_fail_usage(ctx->session, kl_slice_str(name.ns), err);
     }
     if (strcmp(name.ns, "dba") == 0 && !kl_role_is_admin(ctx->session->role)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for function %s", f->name);
