@@ -12,12 +12,14 @@ test('rows that an erasure reaches through foreign keys lose their history', asy
   const root = server.root();
   const tables = ['posts', 'files', 'pages', 'replies', 'likes'];
   await root.all(`
-    CREATE TABLE posts (id INT PRIMARY KEY, author TEXT, body TEXT) WITH (OWNER_COLUMN = 'author', HISTORY = '1 day');
+    CREATE TABLE posts (id INT PRIMARY KEY, author TEXT, body TEXT)
+      WITH (OWNER_COLUMN = 'author', HISTORY = '1 day', SHARE_HISTORY = true);
     CREATE TABLE files (id INT PRIMARY KEY, post INT REFERENCES posts ON DELETE CASCADE, body TEXT)
-      WITH (HISTORY = '1 day');
-    CREATE TABLE pages (file INT NOT NULL REFERENCES files ON DELETE CASCADE, body TEXT) WITH (HISTORY = '1 day');
+      WITH (HISTORY = '1 day', SHARE_HISTORY = true);
+    CREATE TABLE pages (file INT NOT NULL REFERENCES files ON DELETE CASCADE, body TEXT)
+      WITH (HISTORY = '1 day', SHARE_HISTORY = true);
     CREATE TABLE replies (id INT PRIMARY KEY, post INT REFERENCES posts ON DELETE SET NULL, body TEXT)
-      WITH (HISTORY = '1 day');
+      WITH (HISTORY = '1 day', SHARE_HISTORY = true);
     CREATE TABLE likes (id INT PRIMARY KEY, post INT REFERENCES posts ON DELETE CASCADE, body TEXT);
     ${tables.map((table) => `CREATE POLICY p ON ${table} USING (TRUE)`).join(';')}`);
   const [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
