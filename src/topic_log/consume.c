@@ -231,7 +231,7 @@ static enum kl_rc lease_messages(struct kl_topic_log *ts, struct kl_topic__state
     /* a consumer that has reached its lease limit should retry at the time `until`, by which its current leases have
      * expired */
     c->next_due_ns = c->full ? until : INT64_MAX;
-    const struct kl_lease_terms terms = {c->consumer, now, until, ++s->turns, c->max_held > 0};
+    const struct kl_lease_terms terms = {c->consumer, now, until, ++s->turns, c->max_held > 0, c->is_unconfirmed};
     if (!terms.is_streamed) {
         supersede_batches(s, c);
     }
@@ -522,7 +522,7 @@ static enum kl_rc read_without_group(struct kl_topic_log *ts, struct kl_topic__s
 enum kl_rc kl_topic_take(
     struct kl_topic_log *ts, struct kl_consume *c, kl_visit_message *visit, void *ctx, struct kl_err *err) {
     struct kl_topic__state *s;
-    KL_ASSERT(c->limit > 0 && c->limit <= KL_CONSUME_MAX && c->consumer != 0);
+    KL_ASSERT((c->limit > 0 || c->group.len > 0) && c->limit <= KL_CONSUME_MAX && c->consumer != 0);
     KL_TRY(kl_topic__check_partition(ts, c->topic, c->partition, err));
     KL_TRY(kl_topic__check_group(c->group, err));
     pthread_mutex_lock(&ts->state_lock);

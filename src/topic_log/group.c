@@ -342,6 +342,19 @@ enum kl_rc kl_topic__lock_group(struct kl_topic_log *ts, const struct kl_topic_o
     return rc;
 }
 
+/* Rejects a cumulative acknowledgment that could cover a lost batch in another Raft group. Requires state_lock. */
+static enum kl_rc check_proof(struct kl_progress *p, const struct kl_topic_op *op, struct kl_err *err) {
+    if (!kl_progress_upto_lacks_proof(p, op->consumer, op->offset, op->topic->options.fair)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_INVALID_INPUT,
+        "a cumulative acknowledgment in topic \"%.*s\" must name a message that the consumer holds, because its last "
+        "poll did not reach every Raft group",
+        KL_FMT(op->topic->qualified));
+    kl_err_hint(err, "For each partition of the batch, specify the partition and its highest offset.");
+    return KL_E_INVALID_INPUT;
+}
+
 enum kl_rc kl_topic_add_coverage(
     struct kl_topic_log *ts, const struct kl_topic_op *op, struct kl_topic_coverage *coverage, struct kl_err *err) {
     struct kl_topic__state *s;
@@ -352,7 +365,9 @@ enum kl_rc kl_topic_add_coverage(
     }
     bool covers_message = kl_progress_last_held(p, op->consumer, op->offset) != UINT64_MAX;
     bool names_message = op->offset < KL_MAX(p->next, p->untracked_end);
+    rc = check_proof(p, op, err);
     pthread_mutex_unlock(&ts->state_lock);
+    KL_TRY(rc);
     coverage->n_partitions += covers_message || names_message;
     coverage->covers_message |= covers_message;
     coverage->names_message |= names_message;
@@ -410,6 +425,8 @@ enum kl_rc kl_topic_check(struct kl_topic_log *ts, const struct kl_topic_op *op,
         if (rc == KL_OK) {
             kl_progress_extend(p, op->offset, now + COMMIT_NS);
         }
+    } else {
+        rc = check_proof(p, op, err);
     }
     pthread_mutex_unlock(&ts->state_lock);
     return rc;

@@ -20,10 +20,11 @@ struct slot {
     uint64_t history; /* hash of all fair batches that have contained the message */
     uint64_t holders; /* Bloom filter of the consumers of those batches, or 0 if they are unknown */
     uint32_t deliveries;
-    bool is_repeated;   /* the consumer may also have received the message in an earlier batch */
-    bool is_uncertain;  /* that batch may be from before the group was loaded, so its messages are unknown */
-    bool is_streamed;   /* see kl_lease_terms; false for a restored lease, whose response may have been lost */
-    bool is_superseded; /* the consumer may have requested a later batch */
+    bool is_repeated;    /* the consumer may also have received the message in an earlier batch */
+    bool is_uncertain;   /* that batch may be from before the group was loaded, so its messages are unknown */
+    bool is_streamed;    /* see kl_lease_terms; false for a restored lease, whose response may have been lost */
+    bool is_superseded;  /* the consumer may have requested a later batch */
+    bool is_unconfirmed; /* see kl_lease_terms */
     bool claimed;
     bool needs_requeue;
 };
@@ -191,7 +192,7 @@ static bool is_due(const struct slot *s, int64_t now) { return !s->claimed && s-
 static struct kl_lease lease_slot(struct kl_progress *p, struct slot *s, uint64_t consumer, int64_t until) {
     s->due = until;
     s->batch = 0;
-    s->is_streamed = s->is_superseded = false;
+    s->is_streamed = s->is_superseded = s->is_unconfirmed = false;
     s->consumer = consumer;
     p->first_due = KL_MIN(p->first_due, until);
     return (struct kl_lease){.offset = s->offset, .deliveries = ++s->deliveries};
@@ -238,6 +239,7 @@ void kl_progress_set_batch(struct kl_progress *p, uint64_t offset, const struct 
     struct slot *s = find_slot(p, offset);
     s->batch = terms->batch;
     s->is_streamed = terms->is_streamed;
+    s->is_unconfirmed = terms->is_unconfirmed;
     s->is_uncertain = false;
     s->is_repeated = s->deliveries > 1; /* in case the topic becomes fair */
     s->history = terms->batch * HISTORY_FACTOR + s->deliveries;
@@ -274,6 +276,7 @@ bool kl_progress_take_one(
     *ret = lease_slot(p, s, terms->consumer, terms->until);
     s->batch = terms->batch;
     s->is_streamed = terms->is_streamed;
+    s->is_unconfirmed = terms->is_unconfirmed;
     return true;
 }
 
@@ -479,7 +482,8 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
         size_t n_remaining = 0;
         for (size_t k = 0; k < b->n_slots; k++) {
             struct slot s = b->slots[k];
-            bool was_received = is_held ? s.batch == batch || (s.is_streamed && s.batch < batch) : !s.is_superseded;
+            bool is_implied = is_held ? s.is_streamed && s.batch < batch : !s.is_superseded;
+            bool was_received = (is_held && s.batch == batch) || (is_implied && !s.is_unconfirmed);
             if (s.offset <= upto && s.consumer == consumer && was_received && (!is_ambiguous || s.history == history)) {
                 set_bits(p, b, s.offset, s.offset + 1, true);
             } else {
@@ -491,6 +495,19 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
     }
     advance_floor(p);
     return n_open - p->n_open;
+}
+
+bool kl_progress_upto_lacks_proof(struct kl_progress *p, uint64_t consumer, uint64_t upto, bool is_fair) {
+    const struct slot *s = find_slot(p, upto);
+    if ((s != NULL && s->consumer == consumer) || (is_fair && upto < KL_MAX(p->next, p->untracked_end))) {
+        return false;
+    }
+    for (struct walk w = {0}; (s = next_slot(p, &w)) != NULL && s->offset <= upto;) {
+        if (s->consumer == consumer && s->is_unconfirmed && !s->is_streamed && !s->is_superseded) {
+            return true;
+        }
+    }
+    return false;
 }
 
 uint64_t kl_progress_last_held(const struct kl_progress *p, uint64_t consumer, uint64_t upto) {
@@ -513,6 +530,7 @@ bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset
         return false;
     }
     s->deliveries += s->consumer == 0;
+    s->is_unconfirmed = false;
     s->consumer = consumer;
     s->due = KL_MAX(s->due, until);
     return true;

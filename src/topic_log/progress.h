@@ -68,6 +68,9 @@ struct kl_lease_terms {
     int64_t now, until;
     uint64_t batch;   /* increases with each batch */
     bool is_streamed; /* the consumer cannot receive a later batch without this one */
+    /* Another node can lose the batch, and the consumer's next request does not reveal that. Until a lease is renewed,
+     * only an offset of the same batch proves that its message has arrived. */
+    bool is_unconfirmed;
 };
 /* Records that a consumer has requested a new batch, so that its current messages are not in its latest one. */
 void kl_progress_supersede(struct kl_progress *p, uint64_t consumer);
@@ -135,6 +138,9 @@ bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset);
  * `upto` itself is acknowledged. If a fair topic has delivered `upto` to the consumer repeatedly, only messages with
  * the same batches are acknowledged. Returns the count. */
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto, bool is_fair);
+/* Returns true if the consumer does not hold `upto`, and kl_progress_ack_upto would skip a message of its latest poll
+ * because that is unconfirmed. */
+bool kl_progress_upto_lacks_proof(struct kl_progress *p, uint64_t consumer, uint64_t upto, bool is_fair);
 /* Returns the highest offset up to `upto` that was last delivered to this consumer and is open, or UINT64_MAX. */
 uint64_t kl_progress_last_held(const struct kl_progress *p, uint64_t consumer, uint64_t upto);
 /* Acknowledges one message, which need not be open. Returns false if it was already acknowledged. */

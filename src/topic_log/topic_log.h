@@ -159,7 +159,8 @@ struct kl_consume {
     /* For a consumer on a WebSocket, the maximum number of leases that it may hold, including new ones. 0 for a
      * consumer that polls, which has no limit and may lose a response. */
     size_t max_held;
-    size_t max_bytes; /* delivery stops after this many bytes; 0 means KL_CONSUME_BYTES */
+    bool is_unconfirmed; /* see kl_lease_terms */
+    size_t max_bytes;    /* delivery stops after this many bytes; 0 means KL_CONSUME_BYTES */
     /* Optional callback that runs after the last message, to commit the changes that belong to the response. If it
      * fails, all messages count as not delivered. */
     enum kl_rc (*commit)(void *ctx, struct kl_err *err);

@@ -339,6 +339,8 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__con
     enum kl_rc rc = KL_OK;
     bool more = true;
     c->commit = commit_follow_up;
+    /* A socket's node repeats its requests, and a poll of all partitions may miss a Raft group. */
+    c->is_unconfirmed = c->max_held > 0 ? e->cluster != NULL : c->partition < 0 && kl__has_other_groups(e);
     kl_arena_init(&f.texts, 0);
     for (int i = 0; rc == KL_OK && more && i < TAKES_MAX; i++) {
         rc = take_batch(&f, c, &more, err);

@@ -205,6 +205,33 @@ static enum kl_rc create_group(struct kl_engine *e, const struct kl_consume *c, 
     return KL_OK;
 }
 
+/* Ends a polling consumer's previous batch in the Raft groups that its poll has skipped, with a TAKE of no messages. If
+ * that succeeds, confirms the collected messages (see kl_lease_terms), because no group has another latest batch. */
+static void confirm_batch(struct kl_engine *e, const struct kl_consume *c, struct kl__consumer by,
+    const uint16_t *skipped, size_t n_skipped, struct kl_slice messages) {
+    for (size_t i = 0; i < n_skipped; i++) {
+        struct kl__group_status status;
+        kl__group_status(e, skipped[i], &status);
+        kl_auto_buf none = {0};
+        struct kl__topic_call call = {.verb = KL__TOPIC_TAKE, .on = *c, .by = by};
+        call.on.limit = 0;
+        if (!kl__group_is_online(&status) ||
+            kl__topic_call_group(e, skipped[i], &call, &none, &(struct kl_err){0}) != KL_OK) {
+            return;
+        }
+    }
+
+    kl__scoped_topic_call call = {
+        .verb = KL__TOPIC_RENEW, .on = *c, .items = kl_xcalloc(c->count, sizeof(*call.items))};
+    struct kl__decoded_message m;
+    struct kl_reader r;
+    for (kl_reader_init(&r, messages); call.n_items < c->count && kl__delivery_decode(&r, &m);) {
+        call.items[call.n_items++].at =
+            (struct kl_delivery){.offset = m.message.offset, .partition = m.message.partition};
+    }
+    (void)route(e, &call, NULL, &(struct kl_err){0});
+}
+
 /* Leases messages from each Raft group in turn, starting at a random one. Frozen shards are left for the next poll. A
  * group's failure is reported only if no other group has messages. */
 static enum kl_rc poll_groups(
@@ -239,7 +266,8 @@ static enum kl_rc poll_groups(
     c->full = true;
     c->began = false;
     c->next_due_ns = INT64_MAX;
-    for (size_t i = 0; i < n && c->count < c->limit && messages->len < SMALL_BYTES; i++) {
+    size_t i = 0;
+    for (; i < n && c->count < c->limit && messages->len < SMALL_BYTES; i++) {
         if (postpones_group0 && i == n - 1 && c->count > 0) {
             break;
         }
@@ -256,6 +284,14 @@ static enum kl_rc poll_groups(
             *err = cause;
         }
         c->full &= rc == KL_OK && call.on.full;
+    }
+
+    if (c->count > 0 && failure == KL_OK && c->max_held == 0 && kl__has_other_groups(e)) {
+        uint16_t skipped[KL_RAFT_GROUPS_MAX];
+        for (size_t k = i; k < n; k++) {
+            skipped[k - i] = groups[(first + k) % n];
+        }
+        confirm_batch(e, c, by, skipped, n - i, kl_buf_view(messages));
     }
     return c->count > 0 ? KL_OK : failure;
 }

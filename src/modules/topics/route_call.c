@@ -236,7 +236,8 @@ static enum kl_rc read_request(struct kl_reader *r, struct kl__topic_call *call,
     call->by.acts_for = kl_read_lstr(r);
     uint64_t n = kl_read_varint(r);
     r->failed |= n > ITEMS_MAX || call->verb >= KL__TOPIC_VERBS ||
-                 (call->verb == KL__TOPIC_TAKE && (c->limit == 0 || c->limit > KL_CONSUME_MAX || c->consumer == 0));
+                 (call->verb == KL__TOPIC_TAKE &&
+                     ((c->limit == 0 && c->group.len == 0) || c->limit > KL_CONSUME_MAX || c->consumer == 0));
     KL_TRY(kl__check_read(r, err));
     if (c->group.len > KL_GROUP_NAME_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "a group name must be at most %d bytes long", KL_GROUP_NAME_MAX);

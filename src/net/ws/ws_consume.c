@@ -8,6 +8,9 @@
  * are returned and become available to other consumers immediately. Acknowledgments that are in progress complete
  * first.
  *
+ * In a cluster, a batch can be lost between the leader and this node. Before a cumulative acknowledgment, the consumer
+ * therefore renews the leases of the messages that it has sent, and the leader covers no others of earlier batches.
+ *
  *     WAITING   the engine has the CONSUME request
  *     IDLE      the output is full, or the next kl_net__ws_finish_event starts a request
  *     ENDED     ws is NULL; the consumer is freed when the engine has none of its requests */
@@ -31,6 +34,9 @@ struct kl_net__consumer {
     struct kl_buf out;               /* frame into which the CONSUME request writes its messages */
     struct kl_delivery *deliveries;  /* the messages in `out`; owned */
     size_t n_deliveries, cap_deliveries;
+    struct kl_delivery
+        *sent; /* in a cluster, the last KL_CONSUME_MAX sent messages that no ACK or NACK covers; owned */
+    size_t n_sent, cap_sent;
     bool waiting, begun, is_reserved;
     _Atomic bool cancelled;
     unsigned n_requests;  /* number of requests in progress in the engine, including acknowledgments */
@@ -38,6 +44,7 @@ struct kl_net__consumer {
 };
 struct ack {
     struct kl_topic_request request;
+    struct kl_topic_request renewal; /* precedes a cumulative acknowledgment; owns its array `held` */
     struct kl_net__consumer *consumer;
     char value[]; /* storage for request.value */
 };
@@ -102,6 +109,7 @@ static void free_if_unused(struct kl_net__consumer *c) {
     kl_buf_deinit(&c->out);
     kl_arena_deinit(&c->texts);
     free(c->deliveries);
+    free(c->sent);
     free(c);
 }
 
@@ -154,6 +162,17 @@ static const char *error_code(enum kl_rc rc) {
     return rc == KL_E_INVALID_INPUT ? "PROTOCOL" : "SUBSCRIPTION_FAILED";
 }
 
+/* Adds the current batch to c->sent. */
+static void record_sent(struct kl_net__consumer *c) {
+    KL_GROW(c->sent, c->cap_sent, c->n_sent + c->n_deliveries);
+    memcpy(c->sent + c->n_sent, c->deliveries, c->n_deliveries * sizeof(*c->sent));
+    c->n_sent += c->n_deliveries;
+    if (c->n_sent > KL_CONSUME_MAX) {
+        memmove(c->sent, c->sent + c->n_sent - KL_CONSUME_MAX, KL_CONSUME_MAX * sizeof(*c->sent));
+        c->n_sent = KL_CONSUME_MAX;
+    }
+}
+
 /* Queues the messages of a completed CONSUME request for the client, preceded by consume_ack the first time. */
 static void send_messages(struct kl_net__consumer *c) {
     const struct kl_topic_request *x = &c->request;
@@ -168,6 +187,9 @@ static void send_messages(struct kl_net__consumer *c) {
         kl_msg_put_topic_messages_after_messages(&c->out, NULL);
         kl_live_client_send(c->ws->client, kl_buf_view(&c->out));
         c->n_free_acks += (unsigned)x->count;
+        if (kl_engine_cluster(c->loop->net->options.engine) != NULL) {
+            record_sent(c);
+        }
         move_to_end(c);
     }
     kl_buf_deinit(&c->out);
@@ -273,6 +295,32 @@ static void on_ack_done(struct kl_topic_request *x) {
     }
 }
 
+/* Starts the acknowledgment even if the renewal has failed, in which case the earlier batches are delivered again. */
+static void on_renewed(struct kl_topic_request *x) {
+    struct ack *a = KL_CONTAINER_OF(x, struct ack, renewal);
+    struct kl_net__consumer *c = a->consumer;
+    free(x->held);
+    start_request(c, &a->request);
+    end_request(c);
+}
+
+/* Removes the messages that a request covers from c->sent, and lists those below its offset in a->renewal. */
+static void take_sent(struct kl_net__consumer *c, struct ack *a) {
+    const struct kl_topic_request *x = &a->request;
+    size_t n = 0, capacity = 0;
+    for (size_t i = 0; i < c->n_sent; i++) {
+        const struct kl_delivery d = c->sent[i];
+        bool is_in_partition = (x->upto && x->partition < 0) || d.partition == (uint32_t)KL_MAX(x->partition, 0);
+        if (is_in_partition && x->upto && d.offset < x->offset) {
+            KL_GROW(a->renewal.held, capacity, a->renewal.n_held + 1);
+            a->renewal.held[a->renewal.n_held++] = d;
+        } else if (!is_in_partition || d.offset != x->offset) {
+            c->sent[n++] = d;
+        }
+    }
+    c->n_sent = n;
+}
+
 void kl_net__ws_ack(struct kl_net__ws *ws, struct kl_slice id, const struct kl_topic_request *request) {
     struct kl_net__consumer *c = find_consumer(ws, id);
     if (c == NULL) {
@@ -298,7 +346,13 @@ void kl_net__ws_ack(struct kl_net__ws *ws, struct kl_slice id, const struct kl_t
         c->n_free_acks--;
         c->ws->rate_n--;
     }
-    start_request(c, &a->request);
+
+    a->renewal = a->request;
+    a->renewal.action = KL_TOPIC_DO_RENEW;
+    a->renewal.upto = false;
+    a->renewal.done = on_renewed;
+    take_sent(c, a);
+    start_request(c, a->renewal.n_held > 0 ? &a->renewal : &a->request);
 }
 
 /* ---- starting consumers ---- */

@@ -181,6 +181,29 @@ test('consumers use the partitions of all groups through any node', async (t) =>
     await second.fail(`BEGIN; ACK a.t GROUP 'g' ${rest}; COMMIT`, undefined, /acknowledged already/);
   }
 
+  // A batch in each group is lost, and one group fills the next poll.
+  await first.all(`CREATE TOPIC a.lost; ${"PUBLISH TO a.lost VALUE 'x';".repeat(2)}`);
+  await first.all("BEGIN; PUBLISH TO a.lost VALUE 'y'; INSERT INTO a.effects VALUES (1); COMMIT");
+  assert.equal((await consume(first, "a.lost GROUP 'g' FROM EARLIEST")).length, 3);
+  await first.ok("PUBLISH TO a.lost VALUE 'x'");
+  await first.all("BEGIN; PUBLISH TO a.lost VALUE 'y'; INSERT INTO a.effects VALUES (1); COMMIT");
+  assert.equal((await consume(second, "a.lost GROUP 'g' LIMIT 1")).length, 1);
+  await first.ok("ACK a.lost GROUP 'g' UPTO OFFSET 1000");
+  assert.equal(Number(await first.value("SELECT sum(lag) FROM system.topic_groups WHERE topic_id = 'a.lost'")), 4);
+
+  // UPTO covers the earlier frames of a socket at another node.
+  const socket = await Socket.open(second);
+  await first.ok('CREATE TOPIC a.frames');
+  socket.send({ type: 'consume', consume: { id: 'w', topic_id: 'a.frames', group_id: 'g', start: 'Earliest' } });
+  for (let i = 0; i < 3; i++) {
+    const from = socket.messages.length;
+    await first.ok("PUBLISH TO a.frames VALUE 'x'");
+    await socket.find((m) => m.type === 'topic_messages', from);
+  }
+  socket.send({ type: 'ack', id: 'w', partition_id: 0, upto_offset: 2 });
+  assert.equal((await socket.find((m) => m.type === 'ack_done')).acknowledged_offset, 2);
+  await socket.close();
+
   await second.all('DROP TOPIC a.t; CREATE TOPIC a.t');
   assert.deepEqual(await consume(first, "a.t GROUP 'g' FROM EARLIEST"), []);
   await cluster.groups[1][0].kill();
@@ -189,6 +212,9 @@ test('consumers use the partitions of all groups through any node', async (t) =>
   }, 60_000);
   await first.ok("PUBLISH TO a.t VALUE 'x'");
   assert.deepEqual(await consume(first, "a.t GROUP 'g'"), ['0:0']);
+  const error = await first.fail("ACK a.t GROUP 'g' PARTITION 0 UPTO OFFSET 1000", undefined, /did not reach every/);
+  assert.match(error.hint ?? '', /highest offset/);
+  await first.ok("ACK a.t GROUP 'g' PARTITION 0 UPTO OFFSET 0");
   await first.fail5xx("CONSUME FROM a.t GROUP 'g'", /group 1 is unavailable/);
 });
 

@@ -279,6 +279,24 @@ static void the_latest_failure_reason_is_stored(void **state) {
     kl_progress_deinit(&p);
 }
 
+/* Streams three batches of one message each, of which the second is lost and therefore not renewed. */
+static void upto_skips_an_unconfirmed_batch(void **state) {
+    (void)state;
+    struct kl_progress p;
+    struct kl_lease got;
+    kl_progress_init(&p, 0);
+    for (uint64_t batch = 1; batch <= 3; batch++) {
+        assert_int_equal(kl_progress_take(&p, 1, 3, 0, 10, &got, 1), 1);
+        const struct kl_lease_terms terms = {.batch = batch, .is_streamed = true, .is_unconfirmed = true};
+        kl_progress_set_batch(&p, got.offset, &terms);
+    }
+    assert_true(kl_progress_renew(&p, 1, 0, 10));
+    assert_int_equal(kl_progress_ack_upto(&p, 1, 2, false), 2);
+    assert_int_equal(kl_progress_ack_upto(&p, 1, 1000, false), 0);
+    assert_false(kl_progress_is_done(&p, 1));
+    kl_progress_deinit(&p);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(no_message_is_lost_or_held_twice),
@@ -287,6 +305,7 @@ int main(void) {
         cmocka_unit_test(only_the_lease_holder_can_undo_a_delivery),
         cmocka_unit_test(deliveries_stay_valid_after_a_restart),
         cmocka_unit_test(the_latest_failure_reason_is_stored),
+        cmocka_unit_test(upto_skips_an_unconfirmed_batch),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
