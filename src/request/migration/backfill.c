@@ -1,6 +1,7 @@
 /* A record names one column that a statement has read. Only the plan shows which columns those are, so a statement
  * whose triggers or functions may read others has a second record for every column. That record includes a hash of
- * their definitions, so only a repetition that runs the same code releases it. */
+ * their definitions, so only a repetition that runs the same code releases it. If that code reads a table or
+ * a setting, a repetition may copy nothing, so only DISMISS BACKFILL releases it. */
 #include "request/migration/backfill.h"
 
 #include "auth/directory.h"
@@ -241,15 +242,15 @@ static uint64_t name_code(uint64_t code, const struct kl_column *c) {
 }
 
 /* Adds the entries that protect the columns from the triggers and functions of a plan, whose own entries are listed. */
-static void add_code(
-    struct kl__backfills *list, const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p) {
+static void add_code(struct kl__backfills *list, const struct kl__run *r, const struct kl__stmt *s,
+    const struct kl_plan *p, bool is_partial) {
     kl_auto_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
     bool fires = kl_plan_is_dml(p) && p->write->fires_triggers && add_fired_tables(list, cat, p);
     bool runs_statements = (p->kind == KL_PLAN_CREATE_TABLE_AS ? p->query : p)->uses & KL_USES_STATEMENTS;
 
     /* For a statement of a routine, only the text of the client's statement is available, which reaches more code. */
     bool has_text = runs_statements || (s->is_bound && s->bound.plan == p);
-    uint64_t code = kl__backfill_code(cat, has_text ? s->inner : KL_S(""), fires ? p->table : NULL);
+    uint64_t code = kl__backfill_code(cat, has_text ? s->inner : KL_S(""), fires ? p->table : NULL, is_partial);
     if (code == 0 && !runs_statements) {
         return;
     }
@@ -273,13 +274,13 @@ static void add_code(
 }
 
 /* Lists the records of a write or an export that statement `s` runs. Entries can repeat. */
-static void list_sources(
-    const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p, struct kl__backfills *list) {
+static void list_sources(const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p, bool is_partial,
+    struct kl__backfills *list) {
     list_read_columns(p, list);
     if (list->n == 0) {
         return;
     }
-    add_code(list, r, s, p);
+    add_code(list, r, s, p, is_partial);
     uint64_t fingerprint = kl__backfill_fingerprint(s, p);
     for (size_t i = 0; i < list->n; i++) {
         list->items[i].fingerprint = fingerprint;
@@ -459,7 +460,7 @@ enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct 
         return KL_E_NEEDS_POOL;
     }
     AUTO_BACKFILLS sources = {0};
-    list_sources(r, &r->stmts[r->current], p, &sources);
+    list_sources(r, &r->stmts[r->current], p, true, &sources);
     return store_partial(r, sources, err);
 }
 
@@ -484,7 +485,7 @@ enum kl_rc kl__backfill_note_rejected(
 
 enum kl_rc kl__backfill_begin_job(const struct kl__run *r, int64_t number, struct kl_err *err) {
     AUTO_BACKFILLS list = {0};
-    list_sources(r, &r->stmts[r->current], r->stmts[r->current].bound.plan, &list);
+    list_sources(r, &r->stmts[r->current], r->stmts[r->current].bound.plan, false, &list);
     for (size_t i = 0; i < list.n; i++) {
         list.items[i].job = number;
     }
@@ -558,7 +559,7 @@ static bool list_ended(const struct kl__run *r, bool may_block, struct kl__backf
             continue; /* its job manages the records */
         }
         AUTO_BACKFILLS sources = {0};
-        list_sources(r, s, p, &sources);
+        list_sources(r, s, p, false, &sources);
         bool is_query = kl_plan_is_dml(p) && !is_user_table(p->table); /* it reads like one */
         for (size_t i = 0; i < sources.n; i++) {
             kl__backfills_add(list, sources.items[i]);
@@ -705,8 +706,8 @@ static enum kl_rc reject_drop(
         kl_err_hint(err, "Wait until system.jobs shows its job as completed.");
     } else {
         kl_err_hint(err,
-            "Repeat that backfill as EXECUTE AS ALL USERS (...), unchanged or without conditions, and with the same "
-            "triggers and functions. To drop the data anyway, first run ALTER TABLE %s DISMISS BACKFILL.",
+            "Repeat it unchanged as EXECUTE AS ALL USERS (...). If its triggers or functions have changed or read "
+            "tables or settings, check the copy and run ALTER TABLE %s DISMISS BACKFILL.",
             t->qualified.ptr);
     }
     return KL_E_UNSUPPORTED; /* no exception handler catches this code */

@@ -47,14 +47,15 @@ uint64_t kl__backfill_column_target(const struct kl_table *t, const struct kl_co
 
 uint64_t kl__backfill_hash(struct kl_slice text) { return hash_text(0, text, false); }
 
-uint64_t kl__backfill_code(const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired) {
+uint64_t kl__backfill_code(
+    const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired, bool is_partial) {
     kl_auto_buf code = {0};
-    kl_statement_code(cat, sql, fired, &code);
+    bool has_inputs = kl_statement_code(cat, sql, fired, &code);
     if (code.len == 0 && !code.failed) {
         return 0;
     }
     /* Without memory, no repetition may match. */
-    uint64_t hash = code.failed ? kl_random_u64() : hash_text(0, kl_buf_view(&code), false);
+    uint64_t hash = code.failed ? kl_random_u64() : hash_text(is_partial && has_inputs, kl_buf_view(&code), false);
     return (hash & KL__BACKFILL_CODE_MASK) | KL__BACKFILL_HAS_CODE;
 }
 

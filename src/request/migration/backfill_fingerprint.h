@@ -11,8 +11,10 @@
 uint64_t kl__backfill_target(const struct kl_plan *p);
 /* Returns the whole fingerprint of such a plan, which statement `s` runs. */
 uint64_t kl__backfill_fingerprint(const struct kl__stmt *s, const struct kl_plan *p);
-/* Returns the bits KL__BACKFILL_CODE_MASK for the code that kl_statement_code lists, or 0 if there is none. */
-uint64_t kl__backfill_code(const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired);
+/* Returns the bits KL__BACKFILL_CODE_MASK for the code that kl_statement_code lists, or 0 if there is none. If the
+ * code reads a table or a setting, `is_partial` changes the result, so that no run over all users matches it. */
+uint64_t kl__backfill_code(
+    const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired, bool is_partial);
 /* Returns a hash that is the same on all servers. */
 uint64_t kl__backfill_hash(struct kl_slice text);
 /* Returns the target of an UPDATE that assigns only this column. */

@@ -28,6 +28,7 @@ struct search {
     bool may_run_ddl;      /* also set if `is_incomplete` is */
     bool is_incomplete;    /* some code cannot be examined, so it may reach any object */
     bool follows_triggers; /* whether a written table is an object, which reaches the functions of its triggers */
+    int n_inputs;          /* the reads of settings, tables and views */
     kl_missing_call_fn *visit;
     void *ctx;
     enum kl_rc rc; /* the first error of `visit` */
@@ -78,6 +79,7 @@ static void examine_call(struct search *x, const PgQuery__FuncCall *f) {
         kl_pg__slice(f->n_funcname > 1 ? kl_pg__string(f->funcname[f->n_funcname - 2]) : "");
     const uint16_t uses = kl_sql__func_uses(name, f->n_args) | kl_sql__func_uses(kl_sql__func_name(f), f->n_args);
     x->may_write |= (uses & (KL_USES_SEQUENCE | KL_USES_NOTIFY | KL_USES_STATEMENTS)) != 0;
+    x->n_inputs += kl_slice_eq_str(name, "current_setting");
 
     bool exists = is_built_in(f, qualifier, name);
     for (size_t i = 0; i < kl_cat_n_namespaces(x->cat); i++) {
@@ -95,6 +97,15 @@ static void examine_call(struct search *x, const PgQuery__FuncCall *f) {
     if (!exists && x->visit != NULL && x->rc == KL_OK) {
         x->rc = x->visit(x->ctx, qualifier, name);
     }
+}
+
+/* Returns true if a name can refer to a table or view, unlike that of a WITH query or a transition table. */
+static bool names_relation(const struct kl_cat *cat, const PgQuery__RangeVar *r) {
+    bool does = kl_pg__slice(r->schemaname).len > 0;
+    for (size_t i = 0; !does && i < kl_cat_n_namespaces(cat); i++) {
+        does = kl_cat_table(cat, kl_slice_str(kl_cat_namespace_at(cat, i)->name), kl_pg__slice(r->relname)) != NULL;
+    }
+    return does;
 }
 
 /* Adds the views that a name can refer to, and with `is_written` also the tables. */
@@ -147,10 +158,14 @@ static bool may_be_ddl(const PgQuery__Node *statement) {
 /* Adds the objects that one node of a parse tree names, and notes whether the node writes. */
 static void examine_node(void *search, ProtobufCMessage *m) {
     struct search *x = search;
+    if (m->descriptor == &pg_query__insert_stmt__descriptor) { /* its target is counted below, but is not read */
+        x->n_inputs -= names_relation(x->cat, written_relation(m));
+    }
     if (m->descriptor == &pg_query__func_call__descriptor) {
         examine_call(x, (const PgQuery__FuncCall *)m);
     } else if (m->descriptor == &pg_query__range_var__descriptor) {
         examine_relation(x, (const PgQuery__RangeVar *)m, false);
+        x->n_inputs += names_relation(x->cat, (const PgQuery__RangeVar *)m);
     } else if (x->follows_triggers && written_relation(m) != NULL) {
         examine_relation(x, written_relation(m), true);
     } else if (m->descriptor == &pg_query__do_stmt__descriptor) {
@@ -238,7 +253,9 @@ static void run_search(struct search *x, const bool *is_done) {
         if (o->function != NULL) {
             examine_function(x, o);
         } else if (o->table->type == KL_TABLE_VIEW) {
+            int n_inputs = x->n_inputs; /* a view's inputs count as one, where it is named */
             examine_sql(x, o->table->view_sql);
+            x->n_inputs = n_inputs;
         } else {
             examine_table(x, o->table);
         }
@@ -322,7 +339,7 @@ static void append_catalog(const struct kl_cat *cat, struct kl_buf *out) {
     }
 }
 
-void kl_statement_code(
+bool kl_statement_code(
     const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired, struct kl_buf *out) {
     struct search x = {.cat = cat};
     if (fired != NULL) {
@@ -332,12 +349,13 @@ void kl_statement_code(
         kl_autofree char *text = kl_xprintf("%.*s", KL_FMT(sql));
         examine_sql(&x, text);
     }
+    x.n_inputs = 0;
     x.follows_triggers = true; /* the caller has decided whether those of the statement's own target fire */
     run_search(&x, &x.is_incomplete);
 
     if (x.is_incomplete) {
         append_catalog(cat, out);
-        return;
+        return true;
     }
     for (const struct object *o = x.objects; o < x.objects + x.n_objects; o++) {
         if (o->function != NULL) {
@@ -348,6 +366,7 @@ void kl_statement_code(
             append_triggers(o->table, out);
         }
     }
+    return x.n_inputs > 0;
 }
 
 /* ---- the columns that a routine only assigns ---- */

@@ -14,8 +14,8 @@ bool kl_function_may_run_ddl(const struct kl_cat *cat, const char *ns, const str
 
 /* Appends the definitions of the functions and triggers that a statement can run, in an order that depends only on
  * them. `sql` may be empty, and `fired` is its target if that fires triggers, or NULL. If the statement can run dynamic
- * SQL, these are all definitions of the catalog. */
-void kl_statement_code(const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired, struct kl_buf *out);
+ * SQL, these are all definitions of the catalog. Returns true if that code may read a table or a setting. */
+bool kl_statement_code(const struct kl_cat *cat, struct kl_slice sql, const struct kl_table *fired, struct kl_buf *out);
 
 /* Returns true if a write to `fired`, its foreign key actions or any of their triggers may write the table with this
  * id. */

@@ -256,6 +256,26 @@ test('a repetition releases the sources of a trigger only if it runs the same co
   assert.equal(await ann.value('SELECT fresh FROM t'), 'text');
 });
 
+for (const [condition, change] of [
+  ['EXISTS (SELECT FROM switches)', 'DELETE FROM switches WHERE true'],
+  ["current_setting('app.copy', true) = 'on'", "SET app.copy = 'off'"],
+]) {
+  test(`a repetition releases nothing if its trigger tests ${condition}`, async () => {
+    await setUp();
+    await db.rows(`CREATE SHARED TABLE IF NOT EXISTS switches (id INT); INSERT INTO switches VALUES (1);
+      CREATE OR REPLACE FUNCTION switched() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql
+        AS $$ BEGIN IF ${condition} THEN NEW.fresh = NEW.old; END IF; RETURN NEW; END $$;
+      CREATE TRIGGER switched BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION switched(); SET app.copy = 'on'`);
+    const touch = 'UPDATE t SET id = id WHERE true';
+    for (const sql of [touch, change, `EXECUTE AS ALL USERS (${touch})`, 'DROP TRIGGER switched ON t']) {
+      await db.rows(sql);
+    }
+    assert.equal(await ann.value('SELECT fresh FROM t'), null);
+    assert.match((await isBlocked()).hint ?? '', /read tables or settings.*DISMISS BACKFILL/);
+    await root.all(`ALTER TABLE t DISMISS BACKFILL; ${drop}`);
+  });
+}
+
 test('a trigger does not let a repetition release a column that it no longer copies', async () => {
   await setUp();
   await db.rows(`${keepFunction}; ${keepTrigger}`);
