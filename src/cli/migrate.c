@@ -16,7 +16,8 @@
  *
  * Before a transaction commits, the server binds the listed requests in it, so that a file that breaks one is rolled
  * back (migrate_requests.h). If the file may break it, `breaking_at` records that no later than the change itself, so
- * that a release script learns of it even if this process dies. */
+ * that a release script learns of it even if this process dies. A statement without a transaction can be checked only
+ * afterward, so the file counts as breaking until then. */
 #include "cli/migrate_requests.h"
 #include "cli/migrate_reverted.h"
 
@@ -64,6 +65,7 @@ struct runner {
     /* The current attempt at a file: */
     struct kl_migration_session *session; /* owned; NULL between attempts */
     struct kl_reply reply;                /* the response to the last statements */
+    bool is_marked_until_check;           /* the file has `breaking_at` only because of the current step */
     size_t failed_at;                     /* offset of the reply's error in the file, or SIZE_MAX */
 };
 
@@ -493,6 +495,16 @@ static bool mark_breaking(struct runner *r, const struct kl_migration *m) {
     return !has_releases(r) || kl_project__execute(r->cli, MARK_BREAKING, m->key) >= 0;
 }
 
+/* Marks the file as breaking before a statement without a transaction, in case its check never runs. */
+static bool mark_until_check(struct runner *r, const struct kl_migration *m) {
+    if (!has_releases(r) || json_object_size(r->requests.working) == 0) {
+        return true;
+    }
+    const int64_t count = kl_project__execute(r->cli, MARK_BREAKING " AND breaking_at IS NULL", m->key);
+    r->is_marked_until_check = count > 0;
+    return count >= 0;
+}
+
 /* Checks the listed requests for a step, and marks the file if a break has taken effect or is about to commit. */
 static enum outcome check_step(struct runner *r, const struct kl_migration *m, bool in_transaction) {
     const size_t n_broken = r->requests.n_broken;
@@ -565,7 +577,7 @@ static enum outcome run_statement(
         outcome = run_sql(r, KL_S("ROLLBACK"));
     }
     if (outcome == DONE) {
-        outcome = run_text(r, m, text);
+        outcome = mark_until_check(r, m) ? run_text(r, m, text) : NOT_SENT;
         json_array_extend(results, outcome != NOT_SENT ? r->reply.results : NULL);
     }
     return outcome;
@@ -630,14 +642,25 @@ static bool claim_and_run(struct runner *r, const struct kl_migration *m) {
     for (; claimed > 0 && r->steps < m->n_steps; r->steps++) {
         bool is_checked = false;
         const size_t n_broken = r->requests.n_broken;
+        r->is_marked_until_check = false;
         const enum outcome outcome = run_step(r, m, &is_checked);
         if (outcome == DISCONNECTED || (outcome == REJECTED && is_outcome_unknown(&r->reply))) {
+            if (r->is_marked_until_check) {
+                kl_project__log(
+                    r->cli, "breaking", "%s could not be checked, so earlier releases may no longer work", m->name);
+            }
             const char *message = "the outcome of this statement is unknown";
             return kl_migrate__fail_at(r->cli, m, m->steps[r->steps].offset, message, RESOLVE_HINT);
         }
-        const bool passes = outcome == DONE && (is_checked || check_after_step(r, m));
+        bool passes = outcome == DONE && (is_checked || check_after_step(r, m));
         if (outcome == DONE && r->requests.n_broken > n_broken && r->steps + 1 < m->n_steps) {
             report_breaking(r, m, " in part");
+        }
+        const bool is_harmless = outcome != DONE || (passes && r->requests.n_broken == n_broken);
+        if (r->is_marked_until_check && is_harmless &&
+            kl_project__execute(r->cli, "UPDATE dba.migrations SET breaking_at = NULL" WHERE_STEP, m->key, r->steps) <
+                0) {
+            passes = false;
         }
         claimed = finish_step(r, m, outcome == DONE, passes && r->steps + 1 < m->n_steps);
         if (!passes) {

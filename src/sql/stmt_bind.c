@@ -351,7 +351,7 @@ static enum kl_rc bind_typed(struct binding b, bind_fn *bind) {
 enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
     struct binding b = {.ctx = ctx, .stmt = stmt, .params = params, .arena = arena, .ret = ret, .err = err};
-    return bind_typed(b, bind_by_fingerprint);
+    return bind_typed(b, ctx->inferred ? bind_plain : bind_by_fingerprint);
 }
 
 /* Removes an AS OF clause and binds the rest of the statement with `bind`. The timestamp is stored in the bound

@@ -4,6 +4,7 @@ import type { TestContext } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import { createProject } from '../lib/project.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
@@ -33,6 +34,8 @@ ALLOW STATEMENT app.everything AS 'SELECT * FROM rooms, log';
 ALLOW STATEMENT app.twice AS 'SELECT 1 FROM messages WHERE id = $1 OR serial = $1';
 CREATE USER TABLE app.devices (id UUID PRIMARY KEY, name TEXT) WITH (HISTORY = '1 day');
 ALLOW STATEMENT app.device AS 'SUBSCRIBE TO devices WHERE id = $1';
+ALLOW STATEMENT app.watched AS 'SUBSCRIBE TO SELECT id FROM messages WHERE room = $1';
+ALLOW STATEMENT app.counted AS 'SUBSCRIBE TO SELECT count(*) FROM messages WHERE room = $2 OPTIONS (batch_size = $1)';
 ALLOW STATEMENT app.past AS 'SELECT name FROM devices WHERE id = $1 AS OF $2';
 CREATE SEQUENCE app.tickets;
 CREATE USER TABLE app.visits (id SERIAL PRIMARY KEY, ticket BIGINT DEFAULT nextval('app.tickets'));
@@ -96,6 +99,10 @@ test('a file that breaks a listed request is rolled back', async (t) => {
     ['ALTER TABLE app.log DROP rank', /app.everything: the result has lost the column "rank"/],
     ['ALTER TABLE app.log ALTER rank TYPE TEXT', /app.ranked: parameter \$1 has changed from INT\w* to TEXT/],
     ['ALTER TABLE app.messages ALTER serial TYPE UUID USING NULL', /app.twice/],
+    [
+      'ALTER TABLE app.messages ALTER room TYPE BIGINT',
+      /^(?=[^]*watched: parameter \$1 )(?=[^]*counted: parameter \$2 )/,
+    ],
     ['ALTER TABLE app.devices DROP name', /app.device: .*lost[^]*app.past: .*"name"/],
     ['ALTER TABLE app.log ADD size INT NOT NULL', /app.upload: it inserts no value for app.log.size/],
     ['REVOKE ALL ON SEQUENCE app.visits_id_seq FROM authenticated', /ON app.visits: .*sequence visits_id_seq/],
@@ -267,6 +274,21 @@ async function checkSteps(t: TestContext, server?: Server) {
 
 test('a file without a transaction stops at the first break', async (t) => {
   await checkSteps(t);
+});
+
+test('a statement without a transaction counts as breaking until it is checked', async (t) => {
+  const p = await setup(t);
+  const harmless = `${STEPWISE}DO $$ BEGIN PERFORM 1; END $$;`;
+  p.write(NEXT, `${harmless} DO $$ BEGIN PERFORM 1 / 0; END $$;`);
+  await p.run('kalam migrate', 1);
+  assert.deepEqual(await p.breakingFiles(), []);
+
+  p.write(NEXT, `${harmless} DO $$ BEGIN PERFORM pg_sleep(20); ${AMBIGUOUS} END $$;`);
+  const interrupted = p.start('kalam migrate');
+  await eventually(async () => assert.deepEqual(await p.breakingFiles(), ['2_next.sql']), 15_000);
+  await interrupted.stop();
+  await p.run('kalam migrate resolve done');
+  assert.deepEqual(await p.breakingFiles(), ['2_next.sql']);
 });
 
 test('requests are checked through a follower', { tier: 'slow' }, async (t) => {
