@@ -18,6 +18,7 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_blocks.h"
 #include "admin/backup/log_groups.h"
+#include "admin/backup/log_starts.h"
 #include "admin/backup/restore/restore.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
@@ -75,8 +76,7 @@ struct kl__log_readers {
     /* the engine's first_id at the last pass over the schedules; it changes with each leadership term, which means that
      * other leaders may have extended the backups' logs */
     int64_t first_id;
-    uint64_t startup_position; /* the store's next log position when the engine started */
-    int64_t startup_us;
+    struct kl__log_starts starts;
     _Atomic bool pass_pending;
     _Atomic uint64_t drains_requested, drains_done; /* a pass flushes the logs if these counters differ */
     struct kl_task task;
@@ -152,7 +152,7 @@ static enum kl_rc check_history(struct kl_engine *e, const struct reader *r, int
     /* Times in the future are ignored. Otherwise, every new backup would be rejected after the clock was set back. */
     bool was_rewound = taken_us < rewind_us && rewind_us <= now_us;
     /* A reverted snapshot of the file system leaves no record, so only the position reveals it. */
-    bool was_behind = r->first > all->startup_position && r->read_us < all->startup_us && all->startup_us <= now_us;
+    bool was_behind = kl__log_starts_behind(&all->starts, r->first, r->read_us);
     if (was_rewound || was_behind) {
         return kl_fail(err, KL_E_END, "the data directory may have lost commits since the last backup");
     }
@@ -675,8 +675,7 @@ static void drain(void *ctx, const _Atomic bool *stop) {
 struct kl__log_readers *kl__log_readers_new(struct kl_engine *e) {
     struct kl__log_readers *all = kl_xcalloc(1, sizeof(*all));
     all->engine = e;
-    all->startup_position = kl_kv_next_position(e->options.store);
-    all->startup_us = kl_clock_wall_us();
+    kl__log_starts_init(&all->starts, e);
     all->task.run = run_pass;
     kl_kv_set_log_drain(e->options.store, drain, e);
     return all;

@@ -1,7 +1,17 @@
 // Tests that a server whose newest write-ahead log has lost its end starts only after --accept-log-loss.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { awaitJob, checkServer, flush, jobOf } from '../lib/cold.js';
 import { digestFiles, masterKey } from '../lib/encryption.js';
@@ -96,6 +106,7 @@ for (const isReverted of [false, true]) {
     const server = await Server.start({ dir: makeTempDir() });
     t.after(() => server.kill());
     const root = server.root();
+    const location = join(makeTempDir(), 'backups');
     const backupAfter = (previous: unknown) =>
       eventually(async () => {
         const path = await root.value('SELECT last_backup FROM system.backup_schedules');
@@ -103,7 +114,7 @@ for (const isReverted of [false, true]) {
         return path;
       }, 60_000);
     await root.all(`CREATE SHARED TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1);
-      CREATE BACKUP SCHEDULE s TO '${makeTempDir()}' EVERY '1 day' WITH LOG`);
+      CREATE BACKUP SCHEDULE s TO '${location}' EVERY '1 day' WITH LOG`);
     const first = await backupAfter(null);
     // A shutdown completes the log only if its reader has started.
     await eventually(() => statSync(`${first}/data/log`), 60_000);
@@ -126,8 +137,15 @@ for (const isReverted of [false, true]) {
       assert.match(acceptLoss(server), /^0: Accepted/);
     }
 
+    // The server restarts again before it can read the backup, or complete a new one.
+    renameSync(location, `${location}.away`);
+    writeFileSync(location, '');
     await server.start();
     for (const id of [3, 4, 5]) await root.ok(`INSERT INTO t VALUES (${id})`);
+    await server.stop();
+    rmSync(location);
+    renameSync(`${location}.away`, location);
+    await server.start();
     const second = await backupAfter(first);
     await root.ok('INSERT INTO t VALUES (6)');
     await server.stop();
