@@ -220,6 +220,23 @@ static enum kl_rc mark_original(struct kl_engine *e, struct kl_batch *batch, str
     return KL_OK;
 }
 
+/* Sets *ret to true if the backup's database has inherited from this one, or from one that this one has adopted. */
+static enum kl_rc is_from_copy(const struct kl__restore_run *run, uint64_t own_id, bool *ret, struct kl_err *err) {
+    kl__auto_inheritance h;
+    KL_TRY(kl__inheritance_read(run->engine, &h, err));
+    *ret = false;
+    for (size_t i = 1; i < run->origins.n; i++) {
+        struct kl__inherited x;
+        KL_TRY(kl__inherited_decode(run->origins.items[i].name, run->origins.items[i].record, &x, err));
+        bool is_own = x.origin.id == own_id;
+        for (size_t k = 0; k < h.n; k++) {
+            is_own |= h.all[k].origin.id == x.origin.id && kl__origin_is_gone(&h.all[k].origin);
+        }
+        *ret |= x.kind == 0 && is_own;
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__restore_inherit(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err) {
     struct kl__origin origin;
     uint64_t own_id;
@@ -233,6 +250,8 @@ enum kl_rc kl__restore_inherit(struct kl__restore_run *run, struct kl_batch *bat
     KL_TRY(kl__database_id_assign(batch, &own_id, err));
     KL_TRY(mark_original(run->engine, batch, err));
     KL_TRY(keep_former_layouts(run, batch, err));
+    bool is_copy;
+    KL_TRY(is_from_copy(run, own_id, &is_copy, err));
 
     for (size_t i = 0; i < run->origins.n; i++) {
         struct kl__inherited x;
@@ -246,6 +265,7 @@ enum kl_rc kl__restore_inherit(struct kl__restore_run *run, struct kl_batch *bat
         }
         if (x.kind == 0) {
             x.origin.since_us = kl_clock_wall_us();
+            x.origin.is_copy |= is_copy;
             kl__origin_put(batch, &x.origin, false);
         } else {
             kl__inherited_put(batch, &x);

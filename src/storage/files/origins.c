@@ -1,5 +1,6 @@
 /* Encodes and reads the records of origins.h. */
 #include "storage/files/origins.h"
+#include "base/format.h"
 #include "storage/files/storages.h"
 #include "storage/writer/identity_keys.h"
 #include "storage/writer/state.h"
@@ -133,6 +134,9 @@ void kl__origin_encode(const struct kl__origin *o, struct kl_buf *key, struct kl
     kl_buf_u8(value, (uint8_t)o->state);
     kl_buf_le64(value, (uint64_t)o->since_us);
     kl_buf_u8(value, o->has_directory);
+    if (o->is_copy && kl_format() >= KL_FORMAT_0_3) {
+        kl_buf_u8(value, true);
+    }
 }
 
 void kl__inherited_encode(const struct kl__inherited *x, struct kl_buf *key, struct kl_buf *value) {
@@ -157,6 +161,7 @@ enum kl_rc kl__inherited_decode(
         ret->origin.state = kl_read_u8(&v);
         ret->origin.since_us = (int64_t)kl_read_le64(&v);
         ret->origin.has_directory = kl_read_u8(&v) != 0;
+        ret->origin.is_copy = v.ptr != v.end && kl_read_u8(&v) != 0;
         is_valid &= ret->origin.state >= KL__ORIGIN_UNDECIDED && ret->origin.state <= KL__ORIGIN_ADOPTED;
         return is_valid && !k.failed && !v.failed ? KL_OK : fail_corrupt(err);
     }

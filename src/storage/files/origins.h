@@ -8,7 +8,8 @@
  *
  *   'd'                                        -> id u64 le of this database
  *   'f'                                        -> fate u8 of this database
- *   'o' | id u64 be                            -> state u8 | time of the last restore i64 le | has a directory u8
+ *   'o' | id u64 be                            -> state u8 | time of the last restore i64 le | has a directory u8 |
+ *                                                 is a copy u8 (omitted if it is false)
  *   'o' | id u64 be | kind u8 | fields         an inherited location; each field ends with a NUL byte
  *   'u' | alias                                an erased user's name in encrypted storages (rpc/owner_key.h)
  *
@@ -43,6 +44,7 @@ struct kl__origin {
     enum kl__origin_state state;
     int64_t since_us;
     bool has_directory; /* it was itself restored from another database */
+    bool is_copy;       /* it descends from this database, or from one that this database has adopted */
 };
 /* Returns true if this database may change the origin's locations. */
 static inline bool kl__origin_is_gone(const struct kl__origin *o) {

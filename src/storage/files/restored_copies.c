@@ -88,10 +88,14 @@ bool kl__restored_copies_is_searched(struct kl_engine *e, const struct kl_storag
     return is_searched;
 }
 
-/* Returns true if the directory belongs to this database, to an origin, or to a database that an origin has adopted. */
+/* Returns true if the directory belongs to this database, to an origin, or to a database that an origin has adopted.
+ * A copy remains one if its backup is restored here, until it is adopted. */
 static bool is_known(const struct kl__inheritance *h, uint64_t own_id, const char *directory) {
     char known[KL__OWN_DIRECTORY_BYTES];
     for (const struct kl__inherited *x = h->all; x < h->all + h->n; x++) {
+        if (x->origin.is_copy && !kl__origin_is_gone(&x->origin)) {
+            continue;
+        }
         kl__directory_of(x->origin.id, known);
         if (strcmp(directory, known) == 0 || (x->kind == KL__INHERITED_STORAGE && strcmp(directory, x->name) == 0)) {
             return true;

@@ -449,6 +449,29 @@ test("an original that has restored its copy's backup rejects DROP RESTORED COPY
   await run(drill.root(), `BACKUP DATABASE TO '${dir}/repaired'`);
   await run(original.root(), `RESTORE DATABASE chat FROM '${dir}/repaired'`);
   await original.root().fail(dropCopy(await declareRunning(original.root())), undefined, /it is not a copy/);
+
+  await run(original.root(), 'DROP USER ann IMMEDIATELY');
+  const copy = `${dir}/cold/restored..${await declareRunning(drill.root())}/`;
+  assert.deepEqual(await original.root().rows(COPIES), [[copy]]);
+  assert.equal(await original.root().value('SELECT outstanding FROM system.erasures'), `${copy} (a restored copy)`);
+});
+
+test("a follower's receipt names a copy that was created just before the erasure", { tier: 'slow' }, async (t) => {
+  const dir = makeStorageDir();
+  const nodes = await startCluster();
+  t.after(() => Promise.all(nodes.map((node) => node.kill())));
+  const leader = await findLeader(nodes);
+  await fill(leader, `TYPE filesystem BASE_DIRECTORY '${dir}/cold'`);
+  const expect = async (user: string, text: string | null) => {
+    await run(leader.root(), `DROP USER ${user} IMMEDIATELY`);
+    for (const node of nodes) {
+      assert.equal(await node.root().value(`SELECT outstanding FROM system.erasures WHERE user_id = '${user}'`), text);
+    }
+  };
+  await expect('ann', null);
+  const copy = `${dir}/cold/restored..0123456789abcdef/`;
+  cpSync(`${dir}/cold/shared`, copy, { recursive: true });
+  await expect('ben', `${copy} (a restored copy)`);
 });
 
 test('receipts name a storage that cannot be searched for copies, but never a healthy one', {

@@ -22,6 +22,7 @@
 #include "storage/files/adopted_files.h"
 #include "storage/files/file_cache.h"
 #include "storage/files/garbage.h"
+#include "storage/files/restored_copies.h"
 #include "storage/files/storages.h"
 #include "storage/index/vector.h"
 #include "storage/jobs/running.h"
@@ -219,9 +220,18 @@ static enum kl_rc erase_log(struct kl_engine *e, const struct kl__erasure_step *
     return kl_raft_scrub(e->cluster, q->index, &until, err);
 }
 
+/* Makes the next query of a receipt search the storages again, so that it names the copies that exist by now. */
+static void expire_restored_copies(struct kl_engine *e) {
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
+        kl__restored_copies_set_searched(e, kl_cat_storage_at(cat, i), false);
+    }
+}
+
 static enum kl_rc run_step(struct kl_engine *e, const struct kl__erasure_step *q, uint64_t stored, struct kl_err *err) {
     KL_TRY(kl__wait_stored(e, stored, STORED_MS, err));
     KL_TRY(check_in_progress(e, q, err));
+    expire_restored_copies(e);
 
     /* A node that has restarted between the steps may have installed the store of a node that was not scrubbed yet. */
     if (q->kind == KL__ERASE_STORE || !e->modules->has_erased_store) {
