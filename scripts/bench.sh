@@ -38,8 +38,8 @@ page)
 live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
 cluster)
     prepare
-    if [ "${arguments[0]:-}" = forwarding ]; then
-        tsx bench/features/cluster.ts forwarding
+    if [[ ${arguments[0]:-} =~ ^(forwarding|lease)$ ]]; then
+        tsx bench/features/cluster.ts "${arguments[0]}"
     else
         bench/run.sh cluster "${arguments[@]}"
     fi

@@ -1,11 +1,12 @@
 // Compares a three-node cluster with a standalone server in the same run. All servers share this machine's cores and
 // disk, and the cluster performs each write three times. Prints "MEASUREMENT name=value ..." lines for run.sh.
 //
-//   make bench NAME=cluster [ARGS=forwarding]
+//   make bench NAME=cluster [ARGS=forwarding|lease]
 //   cluster.ts SECONDS ROUNDS KILLS CUTS
 //
 // KILLS is the number of leader kills, and CUTS the number of network partitions. A count of 0 skips that part. The
 // argument `forwarding` measures only the CPU time of forwarded writes, in KL_BENCH_ROUNDS (3) rounds.
+// The argument `lease` measures only what cluster.lease_reads saves.
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -18,7 +19,8 @@ import { Server, build, makeTempDir, releaseBinary as binary } from '../../tests
 import { pgbench } from '../lib/pgbench.js';
 
 const onlyForwarding = process.argv[2] === 'forwarding';
-const counts = onlyForwarding ? [1, process.env.KL_BENCH_ROUNDS ?? 3, 0, 0] : process.argv.slice(2);
+const onlyLease = process.argv[2] === 'lease';
+const counts = onlyForwarding || onlyLease ? [1, process.env.KL_BENCH_ROUNDS ?? 3, 0, 0] : process.argv.slice(2);
 const [seconds, rounds, kills, cuts] = counts.map(Number) as [number, number, number, number];
 const CLIENTS = 20; // clients of the server that is cut off from the network, each with one live query
 const INSERTS = 500; // for each of 64 clients, in one measurement of CPU time
@@ -239,7 +241,25 @@ async function cutOff(): Promise<void> {
   await Promise.all(nodes.map((n) => n.stop()));
 }
 
-if (rounds + kills > 0) {
+/** Compares requests at a leader that asks a quorum with those at one that relies on its lease. */
+async function compareLease(): Promise<void> {
+  for (let round = 0; round < rounds; round++) {
+    for (const name of ['quorum', 'lease']) {
+      const nodes = await startCluster({ binary, config: { 'cluster.lease_reads': name === 'lease' } });
+      const target = await Target.create(name, await findLeader(nodes));
+      for (const mode of ['select', 'insert'] as const) {
+        for (const clients of [1, 64]) {
+          console.log(`cluster-${mode}${clients}.${name} ${await target.load(mode, clients)}`);
+        }
+      }
+      await Promise.all(nodes.map((n) => n.stop()));
+    }
+  }
+}
+
+if (onlyLease) {
+  await compareLease();
+} else if (rounds + kills > 0) {
   const nodes = await startCluster({ binary });
   await (await findLeader(nodes)).root().ok(table);
   await (rounds > 0 && compare(nodes));
