@@ -250,8 +250,10 @@ for (const [name, start] of Object.entries(deployments)) {
       await assertBroadcasts(nodes, (node) => enter(node, member, 'room'));
     }
     async function assertNeedsUpgrade(): Promise<void> {
+      // Only the leader binds the statements of a DO block, and it may run the previous release.
+      const isMixed = nodes.some(({ binary }) => binary === previousBinary);
       for (const node of nodes.filter(({ binary }) => binary !== previousBinary)) {
-        for (const sql of statements) {
+        for (const sql of statements.filter((text) => !(isMixed && text.startsWith('DO')))) {
           await node.root().fail(sql, undefined, NEEDS_UPGRADE);
         }
       }
