@@ -48,7 +48,7 @@ test('a sequence is restored from a backup, and erased with its user', async () 
   let ann = await server.createUser('ann');
   await ann.all(`${insert}; ${insert}; DELETE FROM kept._own WHERE id = 2`);
   await job("BACKUP DATABASE kept TO 'kept'");
-  await root.ok('DROP NAMESPACE "Kept"');
+  await root.ok('DROP NAMESPACE "Kept" CASCADE');
   await job("RESTORE DATABASE kept FROM 'kept'");
   assert.equal(await ann.value(insert), 3);
   await job("RESTORE TABLE kept._own FOR USER 'ann' FROM 'kept'");

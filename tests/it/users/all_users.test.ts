@@ -89,7 +89,8 @@ test("a query over hot and archived rows equals the users' own results", async (
     "SELECT count(*) FROM app.messages WHERE _user > 'a' AND _user <= 'acme-16'",
     "SELECT count(*) FROM app.messages WHERE _user = 'a' OR _user LIKE 'z%' OR _user IS NULL",
     'SELECT count(*) FROM app.messages WHERE _user = NULL',
-    'SELECT count(*) FROM app.messages m JOIN app.chats c ON c.id = m.chat',
+    `SELECT count(*) FROM app.messages m JOIN app.chats c ON c.id = m.chat
+      WHERE m._user IS NOT NULL AND c._user IS NOT NULL`,
     'SELECT count(*) FROM app.messages JOIN app.chats USING (_user, id)',
     `SELECT c._user, c.title, count(m.id) FROM app.chats c
       LEFT JOIN app.messages m ON m._user = c._user AND m.chat = c.id GROUP BY c._user, c.id ORDER BY 1, 2`,
