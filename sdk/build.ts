@@ -14,8 +14,8 @@ import { build as compile } from 'esbuild';
 import { sdkManual } from '../scripts/docs/markdown.js';
 
 const root = resolve(fileURLToPath(import.meta.url), '../..');
-/** Legacy package names. Each is built as an additional package that re-exports the current one. */
-const legacyNames: Record<string, string> = { '@kalamdb/client': 'kalam-link' };
+/** Second names of packages. Each is built as an additional package that re-exports the first. */
+const secondNames: Record<string, string> = { '@kalamdb/client': 'kalam-link' };
 
 interface Manifest {
   name: string;
@@ -104,12 +104,11 @@ async function compileFormat(dir: string, to: string, format: 'esm' | 'cjs'): Pr
 /**
  * Writes modules that re-export a package's entry points, so that its types and classes are identical under both names.
  */
-function writeReexports(dir: string, { name, exports }: Manifest, to: string, format: 'esm' | 'cjs'): void {
+function writeReexports({ name, exports }: Manifest, to: string, format: 'esm' | 'cjs'): void {
   mkdirSync(to, { recursive: true });
   for (const [entry, source] of Object.entries(exports)) {
     const from = `'${name}${entry.slice(1)}'`;
-    const hasDefault = /(export|as) default\b/.test(readFileSync(join(root, 'sdk', dir, source), 'utf8'));
-    const module = `export * from ${from};\n${hasDefault ? `export { default } from ${from};\n` : ''}`;
+    const module = `export * from ${from};\n`;
     const file = join(to, source.replace('./src/', '').replace('.ts', ''));
     writeFileSync(`${file}.js`, format === 'esm' ? module : `module.exports = require(${from});\n`);
     writeFileSync(`${file}.d.ts`, module);
@@ -160,11 +159,11 @@ export async function buildPackages(out: string, { types = true } = {}): Promise
   const packages: Package[] = [];
   for (const dir of dirs) {
     const manifest = readManifest(dir);
-    for (const name of [manifest.name, legacyNames[manifest.name]].filter((n) => n !== undefined)) {
+    for (const name of [manifest.name, secondNames[manifest.name]].filter((n) => n !== undefined)) {
       const path = join(out, name.replace('@kalamdb/', ''));
       for (const format of ['esm', 'cjs'] as const) {
         if (name !== manifest.name) {
-          writeReexports(dir, manifest, join(path, format), format);
+          writeReexports(manifest, join(path, format), format);
           continue;
         }
         await compileFormat(dir, path, format);

@@ -69,7 +69,7 @@ const widened: Watch<AppNotes> = notes; // not assignable
 client.watch('app.tags'); // ALLOW SELECT ON app.tags
 client.preload('app.notes');
 client.preload('app.tags'); // ALLOW SELECT ON app.tags
-client.liveTable('app.tags', () => {}); // "app.tags"
+client.subscribe('app.tags', () => {}); // "app.tags"
 
 client.watch('SELECT id FROM App."notes"').insert({ body: '' });
 client.watch('SELECT id FROM app.tags').remove(1); // ALLOW DELETE ON app.tags RETURNING

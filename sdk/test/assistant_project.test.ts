@@ -107,7 +107,7 @@ test("a gateway's errors are retried and refunded like those of any provider", a
 
 test('an assistant of version 0.1 keeps its history and its open page after the upgrade', async (t) => {
   const { server, model, runWorker, connect, env } = await start(t, 'listed');
-  const old = (name: string) => read(`sdk/test/generations/assistant/${name}`);
+  const old = (name: string) => read(`sdk/test/lib/assistant_of_0_1_0/${name}`);
   const p = createProject(t, {}, env);
   await server.createUser('backend', 'service');
   await p.run('kalam init && cp migrations/allowed.sql new.sql');

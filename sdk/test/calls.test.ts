@@ -249,10 +249,12 @@ test('a slow events() loop receives every change, and its buffer stays bounded',
   assert.ok(maxBuffered <= 1000, `${maxBuffered} events were buffered`);
 });
 
-test('disconnect() ends all subscriptions, and the next call reconnects', async () => {
+test('disconnect() ends all subscriptions, and the next call reconnects', async (t) => {
   const notifications: string[] = [];
   const events: string[] = [];
-  client.onConnect(() => notifications.push('connected'));
+  const onConnect = () => notifications.push('connected');
+  const client = createClient({ url: server.url, auth: Auth.jwt(server.rootToken()), onConnect });
+  t.after(() => client.disconnect());
   assert.equal(client.isConnected(), false);
   await client.connect();
   assert.equal(client.isConnected(), true);
@@ -275,9 +277,8 @@ test('uploaded files are returned as references with working download URLs', asy
   const [row] = await client.sql<{ scan: FileRef; url: string }>`SELECT scan, FILE_URL(scan, 60) AS url FROM sdk.docs`;
   assert.deepEqual([row!.scan.name, row!.scan.size], ['Übersicht "1".bin', content.length]);
   const headers = { authorization: `Bearer ${server.rootToken()}` };
-  const bound = (await client.queryRows('SELECT scan FROM sdk.docs', 'sdk.docs'))[0]!.file('scan')!;
   for (const [url, init] of [
-    [bound.downloadUrl(), { headers }],
+    [row!.scan.getDownloadUrl(server.url, 'sdk', 'docs'), { headers }],
     [server.url + row!.url, {}],
   ] as const) {
     const reply = await fetch(url, init);

@@ -86,8 +86,8 @@ function condition(): { notify(): void; until(holds: () => boolean): Promise<voi
 test('after network faults, live rows equal a new SELECT and no event is delivered twice', async () => {
   await writer.query('CREATE TABLE sdk.t (id INT PRIMARY KEY, n INT, pad TEXT)');
   await writer.query("INSERT INTO sdk.t SELECT i, 0, repeat('x', 100) FROM generate_series(1, 300) AS s(i)");
-  const client = createClient({ url: proxy.url, authProvider: auth, pingIntervalMs: 50 });
-  client.setReconnectDelay(10, 100);
+  const delays = { pingIntervalMs: 50, reconnectDelayMs: 10, maxReconnectDelayMs: 100 };
+  const client = createClient({ url: proxy.url, authProvider: auth, ...delays });
   const sql = 'SELECT id, n, pad FROM sdk.t';
   const changed = condition();
   let rows: Row[] = [];
@@ -203,6 +203,7 @@ test('a silent connection is replaced although the clock is set back', { timeout
   let isHeld = false;
   let pings = 0; // since the connection has become silent
   let backMs = 0;
+  let onConnect = () => {};
   t.mock.method(Date, 'now', () => now() - backMs);
   const client = createClient({
     url: proxy.url,
@@ -210,18 +211,20 @@ test('a silent connection is replaced although the clock is set back', { timeout
     pingIntervalMs: 50,
     logLevel: 5,
     onSend: () => void (isHeld && ++pings === 3 && (backMs = 3_600_000)),
+    onConnect: () => onConnect(),
   });
   t.after(() => client.disconnect());
   await client.connect();
   proxy.injectFault('hold');
   isHeld = true;
-  await new Promise<void>((done) => client.onConnect(done));
+  await new Promise<void>((done) => (onConnect = done));
 });
 
 test('connect() neither waits for the backoff nor for a stalled attempt', { timeout: 30_000 }, async (t) => {
   const hour = 3_600_000;
   const options = { url: proxy.url, authProvider: auth, reconnectDelayMs: hour, maxReconnectDelayMs: hour };
-  const client = createClient({ ...options, logLevel: 5 });
+  const errors: unknown[] = [];
+  const client = createClient({ ...options, logLevel: 5, onError: (error) => errors.push(error) });
   t.after(() => client.disconnect());
   await client.connect();
   proxy.injectFault('cut');
@@ -231,8 +234,6 @@ test('connect() neither waits for the backoff nor for a stalled attempt', { time
   proxy.injectFault('cut');
   await eventually(() => assert.ok(client.isReconnecting()));
   const lost = t.mock.method(WebSocket.prototype, 'send', () => undefined, { times: 1 });
-  const errors: unknown[] = [];
-  client.onError((error) => errors.push(error));
   const stalled = client.connect();
   await eventually(() => assert.equal(lost.mock.callCount(), 1));
   const { now } = Date;

@@ -7,7 +7,6 @@ import type { KalamError } from '@kalamdb/client';
 import {
   Auth,
   createConsumerClient,
-  createLangChainAdapter,
   runConsumer,
   type ConsumerClient,
   type RunConsumerOptions,
@@ -548,29 +547,24 @@ test('a handler can throw any value', async () => {
   assert.equal(calls, 2 * thrown.length);
 });
 
-test('the LangChain adapter passes the prompts to the model and joins its reply', async () => {
+test('the option llm passes the prompts to the model and returns its reply', async () => {
   await root.all("CREATE TOPIC work.questions; PUBLISH TO work.questions VALUE 'why?'");
   const prompts: unknown[] = [];
   let response = '';
   await workUntil(() => assert.equal(response, 'because of that'), {
     topic: 'work.questions',
     systemPrompt: 'Be brief.',
-    llm: createLangChainAdapter({
-      async invoke(messages) {
-        prompts.push(messages);
-        return { content: [{ text: 'because ' }, { text: 'of that' }] };
+    llm: {
+      async complete({ systemPrompt, prompt }) {
+        prompts.push(systemPrompt, prompt);
+        return 'because of that';
       },
-    }),
+    },
     async onChange({ llm }, { data }) {
       response = await llm!.complete(`${data}`);
     },
   });
-  assert.deepEqual(prompts, [
-    [
-      ['system', 'Be brief.'],
-      ['user', 'why?'],
-    ],
-  ]);
+  assert.deepEqual(prompts, ['Be brief.', 'why?']);
 });
 
 // This function is only type-checked, never run. It verifies that wrong names are compile errors.

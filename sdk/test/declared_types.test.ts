@@ -47,8 +47,6 @@ const CALLS = [
     'sql<any>',
   ].map((name) => `client.${name}(?, [1])`),
   ...['live', 'live<Row>', 'liveEvents', 'subscribeWithSql'].map((name) => `client.${name}(?, ignore)`),
-  "client.queryRows(?, 'app.notes')",
-  "client.queryRows<Row>(?, 'app.notes')",
   'client.queryWithFiles(?, {})',
   "client.executeAsUser(?, 'ann')",
   'client.events(?)',
@@ -128,7 +126,7 @@ subscribeTable(${name}, table, ignore);
 `;
 
 test('every method and hook that takes SQL is among the tested calls', () => {
-  const TABLES = 'call callRows delete insert liveTable subscribe update';
+  const TABLES = 'call callRows delete insert subscribe update';
   const exempt = {
     'client.': `${WITHOUT_SQL} ${TABLES}`,
     'small.': 'disconnect',

@@ -100,11 +100,9 @@ const PROBES: { [Name in keyof Client]?: (client: Client) => Promise<unknown> } 
   sql: (c) => c.sql(QUERY),
   queryAll: (c) => c.queryAll(QUERY),
   queryOne: (c) => c.queryOne(QUERY),
-  queryRows: (c) => c.queryRows(QUERY, 'items'),
   queryWithFiles: (c) => c.queryWithFiles("INSERT INTO items (scan) VALUES (FILE('a'))", { a: file }),
   live: (c) => c.live(QUERY, ignore),
   liveEvents: (c) => c.liveEvents(QUERY, ignore),
-  liveTable: (c) => c.liveTable('default.items', ignore),
   subscribe: (c) => c.subscribe('items', ignore),
   subscribeWithSql: (c) => c.subscribeWithSql(QUERY, ignore),
   async events(c) {

@@ -84,8 +84,9 @@ test(`live queries have every row exactly once after ${breaks} network faults`, 
     pingIntervalMs: 100,
     logLevel: LogLevel.None,
     onDisconnect: () => disconnects++,
+    reconnectDelayMs: 10,
+    maxReconnectDelayMs: 50,
   });
-  client.setReconnectDelay(10, 50);
   const checkers: SnapshotChecker[] = [];
   const faults: unknown[] = [];
   const check = (checker: SnapshotChecker) => (rows: readonly object[]) => {

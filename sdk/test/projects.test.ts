@@ -64,29 +64,6 @@ test('the generated files of each template are current, and pass the release che
   await Promise.all(['assistant-python', 'assistant-typescript', 'team-chat'].map(check));
 });
 
-// Each hash covers the namespace and the tokens of one request that a page of version 0.1.0 sends. The assistant's list
-// of exchanges has a new column, so assistant_project.test.ts checks that an upgrade retains the old entry.
-const RELEASED_REQUESTS = {
-  'team-chat': `24be4a993e5a c76e363eac53 1d0b83beeff4 7dad22b2dde3 1fcf62d03b30 1aa6a2405020 29b7f89f26af
-    b62ec1ac428b 596d83862499 b5f6a811f0c9 e7475e1d7869 db137426aa23 d53df6b60025 4c0914552069
-    e408116e323e 78d0755d6343 75acb8c3b959 4c055e752083 c4ec311a3f42 9d49048c373c 7a175788d341
-    aba70b303a0f 67ff66c76bd0`,
-  'assistant-python': `ce2914ac2091 148083c62094 5af85d9baa76 18ac53ed4676 79efd2ca9ee8 a32b604a21c1
-    da8c75dd35c9 ad27e7f4f7a3`,
-};
-
-test('the templates still list the requests of version 0.1.0', async (t) => {
-  for (const [template, hashes] of Object.entries(RELEASED_REQUESTS)) {
-    const p = createProject(t);
-    await p.run(`kalam init --template ${template} && rm migrations/allowed.sql && kalam allow`);
-    const list = p.read('migrations/allowed.sql');
-    assert.deepEqual(
-      hashes.split(/\s+/).filter((hash) => !list.includes(`_${hash} AS`)),
-      [],
-    );
-  }
-});
-
 test('the blank template runs without any programs', async (t) => {
   const p = createProject(t);
   await p.run(`kalam init --template blank && rm AGENTS.md && diff -r -x vendor . ${root}/examples/blank`);

@@ -1,6 +1,6 @@
 // A program that tests file uploads with progress, cancellation and errors. It runs both on Node and in a browser.
 import { Auth, createClient, type FileRef, type UploadProgress } from '@kalamdb/client';
-import type { ProgramContext } from './generations/lib.js';
+import type { ProgramContext } from './lib/program_context.js';
 
 const insert = "INSERT INTO sdk.docs VALUES ($1, FILE('scan'))";
 

@@ -2,19 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { inspect } from 'node:util';
-import {
-  BoundFileRef,
-  FileRef,
-  KalamCellValue,
-  KalamRow,
-  SeqId,
-  parseFileRef,
-  parseFileRefs,
-  plain,
-  wrapRowMap,
-  wrapRows,
-  wrapper,
-} from '../client/src/values/index.js';
+import { FileRef, KalamCellValue, SeqId, plain, wrapper } from '../client/src/values/index.js';
 import { Auth, createClient } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import type { DataType } from '../client/src/messages.js';
@@ -25,7 +13,6 @@ import { createItems } from './lib/native.js';
 
 const cell = KalamCellValue.from;
 const photo = { id: '12345', sub: 'f0001', name: 'photo.jpg', size: 1536, mime: 'image/jpeg', sha256: 'abc123' };
-const users = { baseUrl: 'http://localhost:8080', namespace: 'default', table: 'users' };
 
 type Accessor = Extract<keyof KalamCellValue, `as${string}`>;
 /** Test cases for each accessor, as pairs of an input value and the expected result. */
@@ -206,7 +193,7 @@ test('a cell prints as its value in strings, in JSON and on the console', () => 
     [null, 'a', 42, { a: 1 }].map((v) => String(cell(v))),
     ['NULL', 'a', '42', '{"a":1}'],
   );
-  const row = wrapRowMap({ id: '1', tags: ['x'], gone: null });
+  const row = wrapper()({ id: '1', tags: ['x'], gone: null });
   assert.equal(JSON.stringify(row), '{"id":"1","tags":["x"],"gone":null}');
   assert.equal(inspect(row), `{ id: '1', tags: [ 'x' ], gone: null }`);
   assert.notDeepEqual(cell(1), cell(2));
@@ -267,25 +254,9 @@ test('FileRef provides names, sizes, type descriptions and URLs', () => {
   ]);
   assert.ok(file.isImage() && !file.isVideo() && !file.isAudio() && !file.isPdf());
   assert.deepEqual(['text', '{}', 42, null, [photo]].map(FileRef.from), [null, null, null, null, null]);
-  assert.equal(parseFileRef(cell(photo))?.name, 'photo.jpg');
-  assert.equal(parseFileRefs([photo, null, JSON.stringify(photo)]).length, 2);
+  assert.equal(cell(photo).asFile()?.name, 'photo.jpg');
   assert.equal(cell(photo).asFileUrl('http://h', 'ns', 't'), 'http://h/api/v1/files/ns/t/f0001/12345');
   assert.equal(cell('text').asFileUrl('http://h', 'ns', 't'), null);
-});
-
-test('a KalamRow builds file URLs from its table', () => {
-  const [row] = wrapRows([{ id: 1, avatar: photo, none: null as unknown }], users);
-  assert.ok(row instanceof KalamRow);
-  assert.equal(row.cell('id').asInt(), 1);
-  assert.equal(row.data.id, 1);
-  assert.equal(row.typedData, row.typedData);
-  const file = row.file('avatar')!;
-  assert.ok(file instanceof BoundFileRef);
-  assert.equal(file.downloadUrl(), 'http://localhost:8080/api/v1/files/default/users/f0001/12345');
-  assert.equal(file.relativeUrl(), '/api/v1/files/default/users/f0001/12345');
-  assert.deepEqual(file.toObject(), photo);
-  assert.equal(row.file('none'), null);
-  assert.ok(row.cell('missing' as 'id').isNull());
 });
 
 // The SQL type and a literal for one column of each type. The table has one row with these values and one with NULLs.

@@ -15,7 +15,7 @@ import { eventually, sleep } from '../it/lib/random.js';
 import { makeTempDir, Server } from '../it/lib/server.js';
 import { test } from '../it/lib/test.js';
 import { buildPackages } from '../../sdk/build.js';
-import { bundle, launchOptions } from '../../sdk/test/lib/browser.js';
+import { launchOptions } from '../../sdk/test/lib/browser.js';
 import { buildRelease, startCaddy } from '../../sdk/test/lib/caddy.js';
 import { type Device, startPushService } from '../../sdk/test/lib/push_service.js';
 import { createChat, drive, password } from '../../sdk/test/lib/team_chat.js';
@@ -369,36 +369,6 @@ test('a notification shows its text only to the user who is logged in', options,
   await deliver(secret);
   await showsNotifications(page, 'New message: ');
   assert.deepEqual(ben.errors, []);
-});
-
-test('a notification has no text after a logout in a page of version 0.1.0', options, async (t) => {
-  const { chat, url, connect, launch } = await start(t);
-  buildRelease(chat.dir);
-  const disconnect = await connect();
-  const { page, login } = await launch();
-  await login('ben');
-  await until(page, 'navigator.serviceWorker.controller');
-  await eventually(async () => assert.ok((await listCached(page)).includes('/user')), WAIT_MS);
-  await page.goto(`${url}icon-192.png`); // a document of the same origin, without the current page's scripts
-  const deliver = await connectToWorker(page);
-  const push = { user: 'ben', room: '2', message: '1', title: 'Ada', body: 'Lunch?' };
-  await deliver(push);
-  await showsNotifications(page, 'Ada: Lunch?');
-
-  await disconnect();
-  const old = makeTempDir();
-  execFileSync('tar', ['xzf', join(repository, 'sdk/test/lib/chat_of_0_1_0.tar.gz'), '-C', old]);
-  const script = `import { createClient } from '@kalamdb/client';
-    import { createQueue } from '@kalamdb/client/offline';
-    createClient({ url: location.origin, queue: createQueue() }).logout().catch(() => {});`;
-  await page.evaluate(await bundle(script, { format: 'iife', tsconfig: join(old, 'tsconfig.json') }));
-  const isForgotten = `new Promise((done) => {
-    indexedDB.open('kalamdb ' + location.origin).onsuccess = ({ target: { result: database } }) =>
-      (database.transaction('rows').objectStore('rows').count('user').onsuccess = (e) => done(e.target.result === 0));
-  })`;
-  await eventually(async () => assert.ok(await page.evaluate(isForgotten)), WAIT_MS);
-  await deliver({ ...push, message: '2', body: 'A secret' });
-  await showsNotifications(page, 'Ada: Lunch?', 'New message: ');
 });
 
 test('a new user joins a room, and a closed conversation stays readable offline', options, async (t) => {

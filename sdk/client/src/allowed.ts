@@ -34,13 +34,6 @@ export type IsListed<S> = string extends keyof S
       ? true
       : false;
 
-/**
- * Is 'true' if a client of `S` accepts only declared SQL. The types that version 0.1.0 generated declare none. The
- * template literal makes the compiler compare two clients by their methods instead of their schemas, so that a
- * `Client<S>` is a `Client`.
- */
-type IsDeclaring<S> = `${'queries' extends keyof KalamPage ? IsListed<S> : false}`;
-
 type PageQuery = KalamPage[keyof KalamPage & 'queries'];
 type PageTransaction = KalamPage[keyof KalamPage & 'transactions'];
 
@@ -54,20 +47,33 @@ export type DeclareTransaction =
 /**
  * The type of a parameter that takes SQL. `Text` is `string` if the method does not infer it, or if the caller has
  * specified the row type.
+ *
+ * Here and below, the template literal makes the compiler compare two clients by their methods instead of their schemas,
+ * so that a `Client<S>` is a `Client`.
  */
-export type AllowedSql<S, Text extends string = string> =
-  IsDeclaring<S> extends 'false' ? Text : Text extends PageQuery ? Text : DeclaredQuery<DeclareQuery>;
+export type AllowedSql<S, Text extends string = string> = `${IsListed<S>}` extends 'false'
+  ? Text
+  : Text extends PageQuery
+    ? Text
+    : DeclaredQuery<DeclareQuery>;
 
 /** The type of the array of a transaction's SQL strings. */
-export type AllowedTransaction<S, Texts> =
-  IsDeclaring<S> extends 'false' ? Texts : Texts extends PageTransaction ? Texts : DeclareTransaction;
+export type AllowedTransaction<S, Texts> = `${IsListed<S>}` extends 'false'
+  ? Texts
+  : Texts extends PageTransaction
+    ? Texts
+    : DeclareTransaction;
 
 /**
  * The type of a parameter whose SQL cannot be declared, such as a tagged template. It is a subtype of `Plain`, its type
  * in a plain `Client`, so that a `Client<S>` remains assignable to that.
  */
-export type Undeclarable<S, Valid, Remedy extends string = DeclareQuery, Plain = Valid> =
-  IsDeclaring<S> extends 'false' ? Valid : Plain & Record<Remedy, never>;
+export type Undeclarable<
+  S,
+  Valid,
+  Remedy extends string = DeclareQuery,
+  Plain = Valid,
+> = `${IsListed<S>}` extends 'false' ? Valid : Plain & Record<Remedy, never>;
 
 /** The type of a method that cannot be called until the developer follows `_Remedy`. */
 export interface NotAllowed<_Remedy extends string> extends Record<never, never> {}
@@ -160,7 +166,7 @@ export type Selectable<S> =
 type DeclaredSource<S, Remedy> = Selectable<S> | DeclaredQuery<Remedy>;
 
 /** Every table and query that can be watched. `Sql` is the type of a query if it need not be declared. */
-type AnySource<S, Sql> = IsDeclaring<S> extends 'false' ? Selectable<S> | Sql : DeclaredSource<S, DeclareQuery>;
+type AnySource<S, Sql> = `${IsListed<S>}` extends 'false' ? Selectable<S> | Sql : DeclaredSource<S, DeclareQuery>;
 
 /**
  * The type of a string that is SQL or a table's name. The compiler does not infer `Text` if the caller has specified

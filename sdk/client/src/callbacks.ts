@@ -1,5 +1,6 @@
-// `live` and `liveEvents`: subscriptions that invoke a callback. Their rows consist of `KalamCellValue` cells.
-import type { AllowedSql } from './allowed.js';
+// `live`, `liveEvents` and `subscribe`: subscriptions that invoke a callback. Their rows consist of `KalamCellValue`
+// cells.
+import type { AllowedSql, Selectable } from './allowed.js';
 import type { Unsubscribe } from './client.js';
 import { KalamError } from './errors.js';
 import type {
@@ -13,6 +14,7 @@ import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.
 import type { Row } from './messages.js';
 import { createRows } from './rows.js';
 import type { AnyTables } from './schema.js';
+import { tableParts } from './statements.js';
 import { wrapper, type RowData } from './values/cell.js';
 import { withRows } from './values/columns.js';
 import { SeqId } from './values/seq.js';
@@ -29,10 +31,25 @@ export interface LiveCalls<S = AnyTables> {
     callback: (event: SubscriptionEvent) => void,
     options?: LiveEventsOptions,
   ): Promise<Unsubscribe>;
-  /** Lists the open subscriptions that `live` and `liveEvents` have started. */
+  /** Another name of `liveEvents`. */
+  subscribeWithSql(
+    sql: AllowedSql<S>,
+    callback: (event: SubscriptionEvent) => void,
+    options?: LiveEventsOptions,
+  ): Promise<Unsubscribe>;
+  /** Works like `liveEvents`, for all rows and columns of a table. */
+  subscribe(
+    table: Selectable<S>,
+    callback: (event: SubscriptionEvent) => void,
+    options?: LiveEventsOptions,
+  ): Promise<Unsubscribe>;
+  /** Lists the open subscriptions that these methods have started. */
   getSubscriptions(): SubscriptionInfo[];
+  getSubscriptionCount(): number;
   /** Ends the subscription with this id. Does nothing if the id is unknown. */
   unsubscribe(id: string): Promise<void>;
+  /** Ends all subscriptions that `getSubscriptions` lists. */
+  unsubscribeAll(): Promise<void>;
 }
 
 type ToCells = (row: Row) => RowData;
@@ -59,8 +76,7 @@ const toErrorEvent = (id: string, { code, message }: KalamError): SubscriptionEr
  * Returns a function that computes the key by which rows are deduplicated; the last row with a key wins. Without a key
  * option, every row is distinct.
  */
-function keyOf<T>({ getKey, keyColumns, keyColumn }: LiveOptions<T>): (cells: RowData, row: T) => unknown {
-  const key = getKey ?? keyColumns ?? keyColumn;
+function keyOf<T>({ getKey: key }: LiveOptions<T>): (cells: RowData, row: T) => unknown {
   if (typeof key === 'function') {
     return (cells, row) => key(row) ?? cells;
   }
@@ -98,8 +114,7 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
         options.onError?.(toErrorEvent(id, event.error));
       } else if (isDelivered && subscription.lastSeq && subscription.lastSeq !== last) {
         last = subscription.lastSeq;
-        const lastSeqId = SeqId.from(last);
-        options.onCheckpoint?.({ subscriptionId: id, lastSeqId, lastVersionId: lastSeqId });
+        options.onCheckpoint?.({ subscriptionId: id, lastSeqId: SeqId.from(last) });
       }
     }
 
@@ -123,6 +138,16 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
     }
     return stop;
   }
+
+  const liveEvents: LiveCalls['liveEvents'] = (sql, callback, options = {}) =>
+    start(sql, options, (event, toCells, id) => {
+      if (event.type !== 'reconnecting') {
+        callback(
+          event.type === 'error' ? toErrorEvent(id, event.error) : (withRows(event, toCells) as SubscriptionEvent),
+        );
+      }
+      return true;
+    });
 
   return {
     live<T>(sql: string, callback: (rows: T[]) => void, options: LiveOptions<T> = {}) {
@@ -148,15 +173,11 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
       });
     },
 
-    liveEvents(sql, callback, options = {}) {
-      return start(sql, options, (event, toCells, id) => {
-        if (event.type !== 'reconnecting') {
-          callback(
-            event.type === 'error' ? toErrorEvent(id, event.error) : (withRows(event, toCells) as SubscriptionEvent),
-          );
-        }
-        return true;
-      });
+    liveEvents,
+    subscribeWithSql: liveEvents,
+    async subscribe(table, ...more) {
+      tableParts(table); // throws if it is not a table name
+      return liveEvents(`SELECT * FROM ${table}`, ...more);
     },
 
     getSubscriptions: () =>
@@ -170,6 +191,8 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
           },
         ]) => ({ id, tableName: sql, createdAt, lastSeqId: lastSeq ? SeqId.from(lastSeq) : undefined, closed: false }),
       ),
+    getSubscriptionCount: () => open.size,
     unsubscribe: async (id) => open.get(id)?.stop(),
+    unsubscribeAll: async () => open.forEach(({ stop }) => void stop()),
   };
 }

@@ -2,7 +2,6 @@
 import { createWatches, type WatchCalls } from './watch.js'; // first, for a smaller compressed bundle
 import { createAccount, withoutAccount, type Account, type AccountCalls } from './account.js';
 import { createLiveCalls, type LiveCalls } from './callbacks.js';
-import { createOlderLiveCalls, type OlderLiveCalls } from './compat/subscribe.js';
 import { core, createCore, type Core } from './core.js';
 import { createFileCalls, type FileCalls } from './files.js';
 import { createIterators, type Iterators } from './iterate.js';
@@ -22,7 +21,6 @@ export interface Client<S extends Tables<S> = AnyTables>
     FileCalls<S>,
     LiveCalls<S>,
     Iterators<S>,
-    OlderLiveCalls<S>,
     SessionCalls,
     AccountCalls,
     WatchCalls<S> {
@@ -51,18 +49,15 @@ async function flushAndLogOut(server: Core, account?: Account): Promise<void> {
 
 /** Creates a client, which sends nothing until its first call. Throws a `TypeError` if `url` is missing or invalid. */
 export function createClient<S extends Tables<S> = AnyTables>(initial: ClientOptions): Client<S> {
-  const options = { ...initial }; // a copy, because setters such as `setLogLevel` modify it
+  const options = { ...initial }; // a copy, so that the caller can reuse its object
   const server = createCore(options, (...call) => account!.credentials(...call));
   const account: Account | undefined =
     options.auth || options.authProvider ? undefined : createAccount(server, options);
-  const queries = createQueryCalls(server, options);
-  const live = createLiveCalls(server.live);
   return {
-    ...queries,
+    ...createQueryCalls(server, options),
     ...createFileCalls(server),
-    ...live,
+    ...createLiveCalls(server.live),
     ...createIterators(server.live, options),
-    ...createOlderLiveCalls(live),
     ...createSessionCalls(server, options),
     ...(account?.calls ?? withoutAccount(server)),
     logout: () => flushAndLogOut(server, account),

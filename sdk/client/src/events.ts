@@ -1,4 +1,4 @@
-// The options and callback arguments of `live`, `liveEvents` and their legacy aliases.
+// The options and callback arguments of the subscriptions in callbacks.ts.
 import type { BatchControl, Column } from './messages.js';
 import type { RowData } from './values/cell.js';
 import type { SeqId } from './values/seq.js';
@@ -36,8 +36,6 @@ export type SubscriptionEvent =
 export interface LiveCheckpoint {
   subscriptionId: string;
   lastSeqId: SeqId;
-  /** The newer name of `lastSeqId`. */
-  lastVersionId: SeqId;
 }
 
 /** Options that every subscription accepts. */
@@ -56,14 +54,12 @@ export interface LiveEventsOptions {
   onError?: (event: SubscriptionErrorEvent) => void;
   /** Called whenever the callback has received everything up to a new position. */
   onCheckpoint?: (checkpoint: LiveCheckpoint) => void;
-  /** Has no effect, because the server sends all batches automatically. */
-  autoFetchBatches?: boolean;
 
-  /** The legacy name of `lastRows`. */
+  /** Another spelling of `lastRows`. */
   last_rows?: number;
-  /** The legacy name of `batchSize`. */
+  /** Another spelling of `batchSize`. */
   batch_size?: number;
-  /** The legacy nested object for the options `last_rows`, `batch_size` and `from`. */
+  /** The options `last_rows`, `batch_size` and `from` as a nested object. */
   subscriptionOptions?: Pick<LiveEventsOptions, 'last_rows' | 'batch_size' | 'from'>;
 }
 
@@ -79,11 +75,6 @@ export interface LiveOptions<T = RowData> extends LiveEventsOptions {
    * returned.
    */
   getKey?: LiveGetKey<T>;
-
-  /** An alias of `getKey`. */
-  keyColumns?: string[];
-  /** An alias of `getKey`. */
-  keyColumn?: string | string[];
 }
 
 export interface SubscriptionInfo {

@@ -23,7 +23,7 @@ import type {
   Tables,
   TransactionParams,
 } from './schema.js';
-import { namesOf, quote, quoteTable, tableParts, valuesOf } from './statements.js';
+import { namesOf, quote, quoteTable, valuesOf } from './statements.js';
 import { inTransaction, type TransactionOptions } from './transaction.js';
 import {
   isPendingFile,
@@ -35,7 +35,6 @@ import {
 } from './values/cell.js';
 import { byColumn } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
-import { KalamRow } from './values/row.js';
 import { rowRequest, type RowWrite } from './writes.js';
 
 type Params = readonly unknown[];
@@ -94,15 +93,6 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
   queryOne(sql: AllowedSql<S>, params?: Params, options?: RequestOptions): Promise<RowData | null>;
   /** Returns all rows as objects of `KalamCellValue` cells. */
   queryAll(sql: AllowedSql<S>, params?: Params, options?: RequestOptions): Promise<RowData[]>;
-  /** Returns all rows as `KalamRow` objects that are bound to `table`, so that their files have download URLs. */
-  queryRows<T extends object = Record<string, JsonValue>>(
-    sql: AllowedSql<S>,
-    table: string,
-    params?: Params,
-    options?: RequestOptions,
-  ): Promise<KalamRow<T>[]>;
-  /** Binds an existing row to `table`, so that its files have download URLs. */
-  wrapRow<T extends object = Record<string, JsonValue>>(row: T | RowData, table: string): KalamRow<T>;
   /** Runs one statement as another user. Rejects with a `TypeError` if the statement or the user is empty. */
   executeAsUser(sql: AllowedSql<S>, user: string, params?: Params, options?: RequestOptions): Promise<Reply>;
   /** Calls an SQL function with named arguments, and returns its result. It is queued and retried like a write. */
@@ -211,10 +201,10 @@ function addNamedRows(result: SqlResult): void {
 }
 
 export function createQueryCalls(
-  core: Pick<Core, 'servers' | 'namespace' | 'run' | 'request' | 'keys'>,
+  core: Pick<Core, 'namespace' | 'run' | 'request' | 'keys'>,
   options: PlainOptions,
 ): QueryCalls {
-  const { servers, namespace = 'default', run } = core;
+  const { run } = core;
   async function send(request: SqlRequest, more?: RequestOptions): Promise<Reply> {
     const response: Reply = await run({ ...request, reason: more?.reason }, more);
     response.results.forEach(addNamedRows);
@@ -260,11 +250,6 @@ export function createQueryCalls(
     return rows(read<T>, send({ sql, params: valuesOf(values), json_strings: true }, { ...more, isCall: true }));
   }
 
-  function contextOf(table: string) {
-    const parts = tableParts(table);
-    return { baseUrl: servers.url, namespace: parts.at(-2) ?? namespace, table: parts.at(-1)! };
-  }
-
   /** Returns the methods of the transaction that `runInside` belongs to, acting as `user` if there is one. */
   function bindTransaction(runInside: Core['run'], user?: string): Transaction {
     const run: Core['run'] = (request, more) =>
@@ -293,11 +278,6 @@ export function createQueryCalls(
       ),
     queryAll,
     queryOne: async (...call) => (await queryAll(...call))[0] ?? null,
-    async queryRows<T extends object>(sql: string, table: string, ...more: [Params?, RequestOptions?]) {
-      const context = contextOf(table);
-      return (await queryAll(sql, ...more)).map((row) => new KalamRow<T>(row, context));
-    },
-    wrapRow: <T extends object>(row: T | RowData, table: string) => new KalamRow<T>(row, contextOf(table)),
 
     async executeAsUser(sql, user, params, more) {
       if (!/[^;\s]/.test(sql) || !user.trim()) {

@@ -3,10 +3,6 @@
 import type { AuthCredentials } from './auth.js';
 import type { Core, CoreOptions } from './core.js';
 import type { LoginResponse } from './messages.js';
-import type { SocketOptions } from './socket.js';
-import type { LogLevel, LogListener } from './log.js';
-
-type Hook<Name extends keyof SocketOptions> = (callback: SocketOptions[Name]) => void;
 
 export interface SessionCalls {
   /** Returns a current access token, with which the application's own backend can authenticate the user. */
@@ -31,30 +27,12 @@ export interface SessionCalls {
    * the server is unreachable, the local data is still deleted and the promise rejects.
    */
   logout(): Promise<void>;
-  /** An alias of `disconnect`. */
-  shutdown(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 
   isConnected(): boolean;
   isReconnecting(): boolean;
   /** Returns the number of connection attempts since the connection was lost, or since `connect()`. */
   getReconnectAttempts(): number;
-  setAutoReconnect(enabled: boolean): void;
-  /**
-   * Sets the initial reconnect delay, which doubles with each attempt, and the maximum delay. Both are in milliseconds.
-   */
-  setReconnectDelay(delayMs: number, maxDelayMs: number): void;
-  /** Sets the maximum number of reconnect attempts. 0 means unlimited. */
-  setMaxReconnectAttempts(count: number): void;
-
-  // Each of these methods replaces the corresponding callback or logging option of the client.
-  onConnect: Hook<'onConnect'>;
-  onDisconnect: Hook<'onDisconnect'>;
-  onError: Hook<'onError'>;
-  onReceive: Hook<'onReceive'>;
-  onSend: Hook<'onSend'>;
-  setLogLevel(level: LogLevel): void;
-  setLogListener(listener: LogListener): void;
 }
 
 export interface SessionOptions extends CoreOptions {
@@ -62,16 +40,11 @@ export interface SessionOptions extends CoreOptions {
   wsLazyConnect?: boolean;
 }
 
-/** Creates the session methods. `options` must be the object that the core reads, because the setters modify it. */
 export function createSessionCalls(
   { tokens, live, ...core }: Core,
   options: SessionOptions,
 ): Omit<SessionCalls, 'logout'> {
   const { socket } = live;
-  const set =
-    <Name extends keyof SessionOptions>(name: Name) =>
-    (value: SessionOptions[Name]) =>
-      void (options[name] = value);
   const disconnect = async () => core.disconnect();
   return {
     accessToken: tokens.current,
@@ -85,7 +58,6 @@ export function createSessionCalls(
       return live.connect();
     },
     disconnect,
-    shutdown: disconnect,
     // The fallback key is never used, because browsers that lack Symbol.asyncDispose do not support `await using`
     // either.
     [Symbol.asyncDispose ?? ('asyncDispose' as never)]: disconnect,
@@ -93,19 +65,5 @@ export function createSessionCalls(
     isConnected: () => socket.state === 'open',
     isReconnecting: () => socket.attempts > 0,
     getReconnectAttempts: () => socket.attempts,
-    setAutoReconnect: set('reconnect'),
-    setReconnectDelay(delayMs, maxDelayMs) {
-      options.reconnectDelayMs = delayMs;
-      options.maxReconnectDelayMs = maxDelayMs;
-    },
-    setMaxReconnectAttempts: set('maxReconnectAttempts'),
-
-    onConnect: set('onConnect'),
-    onDisconnect: set('onDisconnect'),
-    onError: set('onError'),
-    onReceive: set('onReceive'),
-    onSend: set('onSend'),
-    setLogLevel: set('logLevel'),
-    setLogListener: set('logListener'),
   };
 }

@@ -42,7 +42,6 @@ export interface DisconnectReason {
   code?: number;
 }
 
-/** Connection options. They are read on each use, so later changes take effect. */
 export interface SocketOptions extends LogOptions {
   /** The interval between pings in milliseconds. The default is 5000, and 0 disables pings. */
   pingIntervalMs?: number;

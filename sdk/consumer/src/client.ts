@@ -20,15 +20,6 @@ export interface ConsumerClient extends Client {
   consumer<T = Record<string, unknown>>(request: ConsumerRequest<T>): ConsumerHandle<T>;
 }
 
-/** The class form of `createConsumerClient(options)`, for older applications. */
-export class KalamConsumerClient {
-  constructor(options: ClientOptions) {
-    // biome-ignore lint/correctness/noConstructorReturn: the class is an alias of the factory
-    return createConsumerClient(options);
-  }
-}
-export interface KalamConsumerClient extends ConsumerClient {}
-
 /** Creates a client that can consume topics. The account needs the role `service`, `dba` or `system`. */
 export function createConsumerClient(options: ClientOptions): ConsumerClient {
   const baseClient = createClient(options);

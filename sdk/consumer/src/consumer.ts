@@ -29,8 +29,6 @@ export interface ConsumerRequest<T = Record<string, unknown>> extends ConsumeReq
    * messages are processed one at a time, and `ack` also acknowledges all earlier messages of the partition.
    */
   concurrency?: number;
-  /** The legacy name of `concurrency`. */
-  concurrency_per_partition?: number;
   /**
    * Returns the key by which messages stay in order, such as `(m) => m.payload.room`. The default is the user and the
    * row's key.
@@ -261,8 +259,7 @@ const LAST_FETCH_MS = 1000;
 
 export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): ConsumerHandle<T> {
   const { batch_size = 10, auto_ack } = request;
-  const configured = request.concurrency ?? request.concurrency_per_partition;
-  const concurrency = configured ?? 1;
+  const concurrency = request.concurrency ?? 1;
   const { order_by = ({ user, key, offset }) => (key === undefined ? offset : JSON.stringify([user, key])) } = request;
   const consumer = consumerName();
   const stopped = new AbortController(); // aborted by stop()
@@ -353,7 +350,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
         await context.nack(0, error);
       }
       ahead = AHEAD_MS / (Date.now() - startedAt + 1);
-      if (started.delete(message) && configured === undefined) {
+      if (started.delete(message) && request.concurrency === undefined) {
         const { partition_id, offset } = message;
         deferred.set(idOf(message), { partition_id, offset });
       }

@@ -1,4 +1,4 @@
-// The interface through which a worker calls a language model, and an adapter for LangChain models.
+// The interface through which a worker calls a language model.
 
 export interface LLMMessage {
   role: 'system' | 'user' | 'assistant';
@@ -35,36 +35,5 @@ export function createLLM(model: LLMAdapter, known: LLMInput): LLM {
         yield await model.complete(full(input));
       }
     },
-  };
-}
-
-type Content = string | { text?: string }[];
-type Output = string | { content: unknown };
-export interface LangChainModel {
-  invoke(messages: [role: string, content: string][]): Promise<Output>;
-  stream?(messages: [role: string, content: string][]): AsyncIterable<Output> | Promise<AsyncIterable<Output>>;
-}
-
-function textOf(output: Output): string {
-  const content = (typeof output === 'string' ? output : output.content) as Content;
-  return typeof content === 'string' ? content : content.map((part) => part.text ?? '').join('');
-}
-
-/** Adapts a LangChain chat model for the `llm` option of a worker. */
-export function createLangChainAdapter(model: LangChainModel): LLMAdapter {
-  const tuples = ({ systemPrompt, messages = [], prompt }: LLMInput): [string, string][] => [
-    ...(systemPrompt ? [['system', systemPrompt] as [string, string]] : []),
-    ...messages.map(({ role, content }): [string, string] => [role, content]),
-    ...(prompt ? [['user', prompt] as [string, string]] : []),
-  ];
-  return {
-    complete: async (input) => textOf(await model.invoke(tuples(input))),
-    stream:
-      model.stream &&
-      async function* (input) {
-        for await (const piece of await model.stream!(tuples(input))) {
-          yield textOf(piece);
-        }
-      },
   };
 }

@@ -48,15 +48,6 @@ export interface RunContext extends Pick<Queries, 'queryOne' | 'queryAll'> {
   once: ConsumeContext['once'];
 }
 
-/** The context of the legacy handlers `onRow` and `onMessage`, which also contains the message. */
-export interface OlderContext<T> extends RunContext {
-  row: T;
-  message: ConsumeMessage<T>;
-  user: string;
-  topic: string;
-  groupId: string;
-}
-
 type Handler<C, A extends unknown[]> = (context: C, ...rest: A) => void | Promise<void>;
 
 export interface RunConsumerOptions<T> {
@@ -84,11 +75,7 @@ export interface RunConsumerOptions<T> {
   orderBy?(message: ConsumeMessage<T>): unknown;
 
   /** Handles one message. If it throws, it is called again according to `retry`. */
-  onChange?: Handler<RunContext, [change: Change<T>]>;
-  /** A legacy form of `onChange`. */
-  onRow?: Handler<OlderContext<T>, [row: T, change: Change<T>]>;
-  /** A legacy form of `onChange`. */
-  onMessage?: Handler<OlderContext<T>, [change: Change<T>]>;
+  onChange: Handler<RunContext, [change: Change<T>]>;
 
   /**
    * The retry policy for the handler. The default is 3 attempts. Attempts that fail because the server is unavailable
@@ -129,8 +116,6 @@ export interface RunConsumerOptions<T> {
   runKeyFactory?(run: { name: string; message: ConsumeMessage<T> }): string;
   /** Extracts the row from a message. If it returns null, the message is acknowledged without calling the handler. */
   changeParser?(message: ConsumeMessage<T>): T | null;
-  /** The legacy name of `changeParser`. */
-  rowParser?(message: ConsumeMessage<T>): T | null;
 }
 
 type Queries = Pick<QueryCalls, 'query' | 'queryOne' | 'queryAll'>;
@@ -195,9 +180,6 @@ export async function runConsumer<T = Record<string, unknown>>(options: RunConsu
   }
 }
 
-/** The legacy name of `runConsumer`. */
-export const runAgent = runConsumer;
-
 // Returns true if a retry may succeed. Other errors, such as a missing topic, would only occur again.
 function isTransient(error: unknown): boolean {
   const { status = 0, retryable = false } = Object(error) as Partial<KalamError>;
@@ -233,35 +215,6 @@ function changeOf<T>(message: ConsumeMessage<T>, data: T): Change<T> {
   };
 }
 
-function createHandler<T>({
-  onChange,
-  onRow,
-  onMessage,
-}: RunConsumerOptions<T>): (
-  context: RunContext,
-  change: Change<T>,
-  message: ConsumeMessage<T>,
-) => void | Promise<void> {
-  const older = (context: RunContext, { data: row, user, topic, groupId }: Change<T>, message: ConsumeMessage<T>) => ({
-    ...context,
-    row,
-    message,
-    user,
-    topic,
-    groupId,
-  });
-  if (onChange) {
-    return onChange;
-  }
-  if (onRow) {
-    return (context, change, message) => onRow(older(context, change, message), change.data, change);
-  }
-  if (onMessage) {
-    return (context, change, message) => onMessage(older(context, change, message), change);
-  }
-  throw new TypeError('runConsumer needs `onChange`');
-}
-
 function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>) => Promise<void> {
   const { client, name, retry = {}, onFailed, ackOnFailed = true, systemPrompt, llm, stopSignal } = options;
   const { maxAttempts = 3, shouldRetry = () => true } = retry;
@@ -270,8 +223,10 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
   const {
     onRetry = ({ runKey, error }) => void (isUnavailable(error) && console.warn(`${runKey}: ${error}; retrying`)),
   } = options;
-  const parse = options.changeParser ?? options.rowParser ?? rowOf;
-  const handle = createHandler(options);
+  const { onChange, changeParser: parse = rowOf } = options;
+  if (!onChange) {
+    throw new TypeError('runConsumer needs `onChange`');
+  }
   const query: typeof client.query = (...call) => client.query(...call);
   const queries = {
     sql: createSql(query),
@@ -315,7 +270,7 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
           },
         };
         try {
-          await handle(context, change, message);
+          await onChange(context, change);
         } catch (error) {
           const isOutage = isUnavailable(error); // an outage does not count as a failed attempt
           // A statement that always times out must eventually reach the topic's max_deliveries.

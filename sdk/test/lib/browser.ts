@@ -51,12 +51,12 @@ export async function bundle(code: string, options: BuildOptions = {}): Promise<
   return outputFiles![0]!.text;
 }
 
-/** Bundles a project's page with the SDK's sources in the repository `sdk`, and returns a handler that serves it. */
-export async function buildPage(dir: string, { env = {}, packages = root, sdk = root } = {}): Promise<RequestListener> {
+/** Bundles a project's page with the SDK's sources, and returns a handler that serves it. */
+export async function buildPage(dir: string, { env = {}, packages = root } = {}): Promise<RequestListener> {
   const { outputFiles } = await build({
     entryPoints: ['main.tsx', 'style.css'].map((name) => join(dir, 'web/src', name)),
     bundle: true,
-    tsconfig: join(sdk, 'tsconfig.json'),
+    tsconfig: join(root, 'tsconfig.json'),
     nodePaths: [join(packages, 'node_modules')],
     alias: { react: join(packages, 'node_modules/react') }, // the page and the SDK must use the same copy
     define: { 'import.meta.env': JSON.stringify(env) },

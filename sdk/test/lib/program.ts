@@ -1,4 +1,4 @@
-// Runs a test program (see ../generations/lib.ts) on other versions of Node, or in a browser page.
+// Runs a test program (see program_context.ts) on other versions of Node, or in a browser page.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
@@ -18,7 +18,7 @@ export const nodes = (existsSync(others) ? readdirSync(others) : [])
 
 /** Returns a script that imports `program`, a module path relative to sdk/test, and then runs the code `then`. */
 const start = (program: string, then: string) => `import * as program from './${program}.js';
-  import { runProgram } from './generations/lib.js';
+  import { runProgram } from './lib/program_context.js';
   ${then}`;
 
 /** Runs the program with the executable `node`, and asserts that it prints nothing except "done". */

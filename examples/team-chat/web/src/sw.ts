@@ -1,14 +1,12 @@
 /// <reference lib="webworker" />
 // The service worker, which opens the page without a network and shows push notifications. It handles no request to
 // the database, because the SDK stores the rows and the queued writes itself.
-import { readLastUser } from '@kalamdb/client/offline';
 import { PrecacheFallbackPlugin, precacheAndRoute } from 'workbox-precaching';
 import { registerRoute } from 'workbox-routing';
 import { NetworkOnly } from 'workbox-strategies';
 import { readUser } from './workerUser';
 
 declare const self: ServiceWorkerGlobalScope;
-const database = import.meta.env.KALAMDB_URL || location.origin; // as in client.ts
 
 self.addEventListener('install', () => self.skipWaiting());
 self.addEventListener('activate', (event) => event.waitUntil(self.clients.claim()));
@@ -23,17 +21,14 @@ if (import.meta.env.PROD) {
   precacheAndRoute(self.__WB_MANIFEST); // The build inserts the list of its files.
 }
 
-/** Also checks the SDK's record, because a page of an earlier release does not call `writeUser` at a logout. */
-const isLoggedIn = async (user: string) => user === (await readUser()) && user === (await readLastUser(database));
-
 /** Shows a notification for every push, as Safari requires. One for another user has no text and no link. */
 async function show({ user, room, message, title, body }: Record<string, string | undefined>) {
-  const isForUser = user !== undefined && (await isLoggedIn(user));
+  const isForUser = user !== undefined && user === (await readUser());
   // Notifications with the same tag replace each other, so a repeated push is harmless.
   const options = isForUser ? { title, body, tag: message, data: { room, message } } : { tag: 'other' };
   await self.registration.showNotification(options.title ?? 'New message', { icon: '/icon-192.png', ...options });
 
-  if (isForUser && !(await isLoggedIn(user))) {
+  if (isForUser && user !== (await readUser())) {
     (await self.registration.getNotifications({ tag: message })).forEach((one) => one.close()); // just logged out
   }
   for (const page of await self.clients.matchAll()) {

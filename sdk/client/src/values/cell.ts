@@ -157,8 +157,6 @@ export type RowData = Record<string, KalamCellValue>;
 /** Returns a function that converts a raw row with these columns to a row of cells. */
 export const wrapper = (schema?: readonly Column[]) => byColumn(schema, KalamCellValue.from);
 
-export const wrapRowMap = (row: Record<string, unknown>): RowData => wrapper()(row);
-
 /** The row that shows each pending file. */
 export const rowOfPendingFile = new WeakMap<object, { $key: string; id?: unknown }>();
 

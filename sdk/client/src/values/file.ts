@@ -15,13 +15,6 @@ export interface FileRefData {
   shard?: number;
 }
 
-/** The server and table of the row that refers to a file. A download URL needs both. */
-export interface FileRefContext {
-  baseUrl: string;
-  namespace: string;
-  table: string;
-}
-
 /** A reference to a stored file, with its metadata. */
 export class FileRef {
   constructor({ id, sub, name, size, mime, sha256, shard }: FileRefData) {
@@ -101,21 +94,3 @@ export class FileRef {
   }
 }
 export interface FileRef extends Readonly<FileRefData> {}
-
-/** A FileRef that is bound to its server and table, so that it can build its download URL without arguments. */
-export class BoundFileRef extends FileRef {
-  readonly #context: FileRefContext;
-
-  constructor(data: FileRefData, context: FileRefContext) {
-    super(data);
-    this.#context = context;
-  }
-
-  downloadUrl(): string {
-    return this.getDownloadUrl(this.#context.baseUrl, this.#context.namespace, this.#context.table);
-  }
-  /** Returns the path of the download URL, without the server's address. */
-  relativeUrl(): string {
-    return this.getDownloadUrl('', this.#context.namespace, this.#context.table);
-  }
-}
