@@ -245,6 +245,9 @@ for (const [title, startTemplate] of [
         const user = await startUser(t, template);
         const other = await user.openTab();
         await user.shows(other);
+        // A tab shows rows before it has read the queue. Until then, it ignores the writes that other tabs announce, and
+        // it cannot read the queue while the suspended transaction locks it.
+        await until(async () => assert.ok(await other.evaluate('window.hasReadQueue')));
         const tools = await user.context.newCDPSession(user.tab);
         const suspended = new Promise((done) => tools.once('Debugger.paused', done));
         await tools.send('Debugger.enable');

@@ -44,13 +44,25 @@ indexedDB.open = (name, version) => {
   return request;
 };
 
+let isCompleting = false; // true while the SDK reacts to the commit of a transaction on the queue
 Object.defineProperty(IDBTransaction.prototype, 'oncomplete', {
   set(this: IDBTransaction, listener: () => void) {
     const isLate = () => faults().storage === 'finishes late';
     const report = () => (isLate() ? setTimeout(report, 100) : listener()); // polls until the fault ends
+    this.addEventListener('complete', () => (isCompleting = this.objectStoreNames.contains('writes')));
     this.addEventListener('complete', report);
+    this.addEventListener('complete', () => (isCompleting = false));
   },
 });
+
+// The SDK notifies the other tabs of such a commit only if it met its deadline, and if the tab has read the queue.
+const { postMessage } = BroadcastChannel.prototype;
+BroadcastChannel.prototype.postMessage = function (message) {
+  if (isCompleting) {
+    Object.assign(window, { hasReadQueue: true });
+  }
+  postMessage.call(this, message);
+};
 
 for (const name of ['add', 'put'] as const) {
   const store = IDBObjectStore.prototype[name];
