@@ -62,7 +62,7 @@ async function chat({ url, token, show, until }: ProgramContext): Promise<void> 
 async function resume({ url, token, show, until }: ProgramContext): Promise<void> {
   const client = createClient({ url, auth: Auth.jwt(token), namespace: 'chat' });
   const checkpoints: LiveCheckpoint[] = [];
-  await client.live<string | null>('SELECT id, body FROM notes', (bodies) => show(bodies.join()), {
+  await client.live<string | null>('SELECT id, body FROM chat.notes', (bodies) => show(bodies.join()), {
     mapRow: (row) => row.body!.asString(),
     getKey: 'id',
     limit: 2,
@@ -71,7 +71,7 @@ async function resume({ url, token, show, until }: ProgramContext): Promise<void
     onCheckpoint: (checkpoint) => void checkpoints.push(checkpoint),
   });
   await client.liveEvents(
-    'SELECT * FROM notes',
+    'SELECT * FROM chat.notes',
     ({ change_type, rows, old_values }) => show(`${change_type} ${rows?.[0]?.body} ${old_values?.[0]?.body}`),
     { lastRows: 0 },
   );
@@ -88,14 +88,14 @@ async function resume({ url, token, show, until }: ProgramContext): Promise<void
 
   const from = checkpoints.at(-1)!.lastSeqId;
   await client.query("INSERT INTO notes VALUES ('4', 'new'), ('5', 'new')");
-  await client.live('SELECT id, body FROM notes', (rows) => show(`rows: ${rows.map((row) => row.id)}`), {
+  await client.live('SELECT id, body FROM chat.notes', (rows) => show(`rows: ${rows.map((row) => row.id)}`), {
     from,
     getKey: (row) => row.body!.asString(),
   });
   await until((shown) => shown === 'rows: 5');
   await client.delete('notes', '1');
   await client.subscribeWithSql(
-    'SELECT id FROM notes',
+    'SELECT id FROM chat.notes',
     (event) => show(`deleted: ${event.old_values?.map((row) => row.id)}`),
     { from: SeqId.from(from.toString()) },
   );
