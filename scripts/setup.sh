@@ -291,6 +291,7 @@ install_root_packages() {
         exit 1
     fi
     rm -f "$deps"/stamp-npm*
+    install -Dm 644 {.,"$deps"}/scripts/sdk/package.json # the workspace with the packages of `setup.sh sdk`
     npm_install . "$deps" "${@:2}"
     ln -sfn "$deps/node_modules" node_modules
     mark_done "$1" package-lock.json

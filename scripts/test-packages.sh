@@ -71,7 +71,7 @@ has_no_path() {
 has_licenses() {
     local name
     for name in raft llhttp stop-words unicode-tables duckdb duckdb-icu duckdb-jemalloc usearch preact \
-        @codemirror/view "${@:2}"; do
+        @codemirror/view ws "${@:2}"; do
         grep -qP "^$name\t" "$1/libraries.tsv" || { echo "$1/libraries.tsv does not list $name" >&2 && return 1; }
     done
     while read -r name _; do

@@ -1,7 +1,7 @@
 // Sends account emails. Each is a message in the topic auth.mails, and is acknowledged after the mail server has
 // accepted it. No email is lost, but one may be sent twice after a crash.
 import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';
-import { send, Undeliverable } from './smtp.js';
+import { createTransport } from 'nodemailer';
 
 function setting(name: string): string {
   if (!process.env[name]) {
@@ -16,6 +16,22 @@ const [smtp, from, app] = [new URL(setting('SMTP_URL')), setting('MAIL_FROM'), s
 const client = createConsumerClient({ url, auth: Auth.basic(user, setting('KALAMDB_PASSWORD')) });
 const stop = new AbortController();
 process.once('SIGINT', () => stop.abort());
+
+const [secure, login] = [smtp.protocol === 'smtps:', decodeURIComponent(smtp.username)];
+const transport = createTransport({
+  host: smtp.hostname,
+  port: Number(smtp.port || (secure ? 465 : 25)),
+  secure,
+  auth: login ? { user: login, pass: decodeURIComponent(smtp.password) } : undefined,
+  requireTLS: !!login, // A password is never sent without TLS.
+  ignoreTLS: !login, // A local relay rarely has a valid certificate.
+  connectionTimeout: 20_000,
+  socketTimeout: 20_000,
+});
+
+/** Returns true if the mail server has rejected the recipient permanently, so that a retry cannot succeed. */
+const isUndeliverable = ({ command, responseCode = 0 }: { command?: string; responseCode?: number }) =>
+  command === 'RCPT TO' && responseCode >= 550 && responseCode <= 553;
 
 interface Mail {
   type: keyof typeof templates;
@@ -63,12 +79,17 @@ await runConsumer<Mail>({
     if (Date.parse(expires_at) < Date.now()) {
       return; // the link has already expired
     }
+    if (/[\s<>]/.test(email)) {
+      return console.error('could not send an email: the recipient is not a valid address');
+    }
     const content = templates[type](token);
     if (link) {
       content.text = `To continue at ${app}, open\n\n${link}\n\n${ignore}\n`;
     }
-    await send(smtp, { from, to: email, ...content }).catch((error: Error) => {
-      if (!(error instanceof Undeliverable)) {
+    // nodemailer would read a string as a list of recipients.
+    const to = { name: '', address: email };
+    await transport.sendMail({ from, to, ...content, textEncoding: 'base64' }).catch((error) => {
+      if (!isUndeliverable(error)) {
         throw error; // the worker retries the message
       }
       console.error(`could not send an email: ${error.message}`);

@@ -2,10 +2,11 @@
 // type-checked there, and run on the oldest supported and the newest version of Node.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { after, before } from 'node:test';
 import { promisify } from 'node:util';
+import { build } from 'esbuild';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
 import { buildPackages, type Package } from '../build.js';
@@ -118,6 +119,24 @@ test('the type declarations compile in a strict project', { tier: 'slow' }, asyn
       assert.fail(error.stdout),
     );
   }
+});
+
+test('an ES module that bundles the client connects without a built-in WebSocket', async () => {
+  const code = `import { Auth, createClient } from '@kalamdb/client';
+    delete globalThis.WebSocket;
+    const client = createClient({ url: '${server.url}', auth: Auth.jwt('${server.rootToken()}') });
+    await client.connect();
+    await client.disconnect();`;
+  const outfile = join(makeTempDir(), 'bundle.mjs');
+  await build({
+    stdin: { contents: code, resolveDir: project },
+    bundle: true,
+    platform: 'node',
+    format: 'esm',
+    outfile,
+  });
+  assert.match(readFileSync(outfile, 'utf8'), /Copyright \(c\) 2011 Einar Otto Stangvik/); // the license of ws
+  assert.deepEqual(await run(process.execPath, [outfile], { timeout: 20_000 }), { stdout: '', stderr: '' });
 });
 
 for (const [name, node] of nodes) {

@@ -13,7 +13,7 @@ const list = (dir: string, pattern: RegExp) =>
     .map((file) => join(dir, file));
 
 test('the SDK and the examples import no package that only the tests install', () => {
-  const { dependencies } = JSON.parse(read('package.json')) as { dependencies: object };
+  const { dependencies } = JSON.parse(read('scripts/sdk/package.json')) as { dependencies: object };
   // The build only transpiles the files that tsconfig.json excludes, so the application can supply their imports.
   const { exclude } = JSON.parse(read('tsconfig.json')) as { exclude: string[] };
   const isPeer = (file: string, name: string) =>
@@ -32,4 +32,12 @@ test('every example starts through the script that installs the pinned tools', (
   for (const file of list('examples', /start\.sh$/)) {
     assert.match(read(file), /examples\/run\.sh/, file);
   }
+});
+
+test("the repository's package.json describes the client, because npm installs it for a Git URL", () => {
+  const [own, client] = ['package.json', 'sdk/client/package.json'].map((file) => JSON.parse(read(file)));
+  for (const field of ['name', 'version', 'engines', 'dependencies']) {
+    assert.deepEqual(own[field], client[field], field);
+  }
+  assert.deepEqual(Object.keys(own.exports), [...Object.keys(client.exports), './package.json']);
 });

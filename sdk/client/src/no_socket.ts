@@ -1,2 +1,2 @@
-// Replaces node_socket.ts in browser bundles, because browsers have a built-in WebSocket.
+// Replaces node_ws.ts in browser bundles, because browsers have a built-in WebSocket.
 export {};

@@ -57,7 +57,7 @@ export function openWire(url: string, compressed: boolean, events: WireEvents): 
   }
 
   async function start(): Promise<void> {
-    const Socket = globalThis.WebSocket ?? (await import('./node_socket.js')).NodeSocket;
+    const Socket = globalThis.WebSocket ?? (await import('./node_ws.js')).NodeSocket;
     if (isClosed) {
       return;
     }

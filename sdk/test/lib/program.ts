@@ -28,7 +28,9 @@ export async function runOnNode(node: string, program: string, server: Server, .
     'runProgram(program, process.argv[2]!, process.argv[3]!).then(() => console.log("done"));',
   );
   const file = join(makeTempDir(), 'program.mjs');
-  writeFileSync(file, await bundle(code, { platform: 'node' }));
+  // The sources import `ws`, which is CommonJS.
+  const js = "const require = (await import('node:module')).createRequire(import.meta.url);";
+  writeFileSync(file, await bundle(code, { platform: 'node', banner: { js } }));
   const run = promisify(execFile)(node, [...flags, file, server.url, server.rootToken()]);
   assert.deepEqual(await run, { stdout: 'done\n', stderr: '' });
 }
