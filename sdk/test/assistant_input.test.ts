@@ -6,7 +6,7 @@ import { createOpenAICompatible } from '@ai-sdk/openai-compatible';
 import { type Call, fieldsOf, reveal } from '@kalamdb/ai';
 import { streamText } from 'ai';
 import { build } from 'esbuild';
-import { isCostlyMarkdown, isCostlyTex } from '../../examples/assistant-python/web/src/limits.js';
+import { isCostlyMarkdown, isCostlyTex } from '../../examples/common/assistant/web/src/limits.js';
 import { quick, type Random, seeded } from '../../tests/it/lib/random.js';
 import { makeTempDir } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';

@@ -10,7 +10,7 @@ import { Auth, createClient } from '@kalamdb/client';
 import { createConsumerClient } from '@kalamdb/consumer';
 import { createGateway } from 'ai';
 import { z } from 'zod';
-import * as queries from '../../examples/assistant-python/web/src/queries.js';
+import * as queries from '../../examples/common/assistant/web/src/queries.js';
 import { createProject } from '../../tests/it/lib/project.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
@@ -23,7 +23,7 @@ import { assertErrors, createTypedProject } from './lib/typed_project.js';
 const REFERENCE = 'docs/reference/sdk-ai.md';
 const root = resolve(import.meta.dirname, '../..');
 const read = (path: string) => readFileSync(join(root, path), 'utf8');
-const SCHEMA = read('examples/assistant-python/migrations/0001_start.sql');
+const SCHEMA = read('examples/common/assistant/migrations/0001_start.sql');
 const until = <T>(check: () => T) => eventually(check, 60_000);
 
 async function start(t: TestContext, mode: string) {
@@ -175,7 +175,7 @@ test('the reference has the definitions of the template', () => {
   for (const definition of definitions) {
     assert.ok(SCHEMA.includes(definition), definition);
   }
-  assert.ok(read('examples/assistant-python/web/src/queries.ts').includes(blocks(REFERENCE, 'js').trim()));
+  assert.ok(read('examples/common/assistant/web/src/queries.ts').includes(blocks(REFERENCE, 'js').trim()));
 });
 
 test('the examples compile, and a chat rejects a query that is undeclared or lacks a column', {

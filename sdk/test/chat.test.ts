@@ -78,7 +78,7 @@ test('the guide has the SQL of the template, and the versions are those of the o
   for (const pin of read('examples/team-chat/web/package.json').match(/".*": "\d.*"/g)!) {
     // The versions of the packages that no other template has must be those that the tests use.
     const isOwn = /markdown-it|pwa|workbox/.test(pin);
-    assert.ok(isOwn || read('examples/assistant-python/web/package.json').includes(pin), pin);
+    assert.ok(isOwn || read('examples/common/assistant/web/package.json').includes(pin), pin);
     assert.ok(!pin.includes('markdown-it') || read('package.json').includes(pin), pin);
     assert.ok(pin.includes('typescript') || read('tests/clients/pins/team-chat-web/package.json').includes(pin), pin);
   }

@@ -1,6 +1,6 @@
 // Tests `kalam init`, `kalam dev`, the Python types, GET /sdk/ and the test fixtures.
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
+import { cpSync, readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
 import { createClient } from '@kalamdb/client';
@@ -25,9 +25,19 @@ async function initialized(t: TestContext) {
   return project;
 }
 
+/** Returns a directory with the files that the assistants share, and those of the given directories in examples/. */
+function combine(t: TestContext, ...own: string[]): string {
+  const { dir } = createProject(t);
+  cpSync(join(root, 'examples/common/AGENTS.md'), join(dir, 'AGENTS.md'));
+  for (const name of ['common/application', 'common/assistant', ...own]) {
+    cpSync(join(root, 'examples', name), dir, { recursive: true });
+  }
+  return dir;
+}
+
 test('init writes the template and the packages that the server serves, and replaces no file', async (t) => {
   const p = await initialized(t);
-  await p.run(`diff -r -x vendor -x __pycache__ . ${root}/examples/assistant-python`);
+  await p.run(`diff -r -x vendor -x __pycache__ . ${combine(t, 'assistant-python')}`);
   assert.match(await p.run('rm kalam.toml; kalam init', 1), /already exists/);
   assert.throws(() => p.read('kalam.toml'));
   assert.match(await p.run('kalam init --template other new', 1), /template "other" does not exist/);
@@ -50,9 +60,7 @@ test('init writes the template and the packages that the server serves, and repl
 
 test('the default template is in TypeScript, and replaces only the backend', async (t) => {
   const p = createProject(t);
-  const expected = `cp -r ${root}/examples/assistant-python expected && rm -r expected/backend &&
-    cp -r ${root}/examples/assistant-typescript/{backend,deploy,web,kalam.toml} expected`;
-  await p.run(`${expected} && kalam init app && diff -r -x vendor expected app`);
+  await p.run(`kalam init app && diff -r -x vendor ${combine(t, 'common/typescript', 'assistant-typescript')} app`);
 });
 
 test('the generated files of each template are current, and pass the release check', async (t) => {

@@ -6,21 +6,21 @@ import { test } from 'node:test';
 import { runInNewContext } from 'node:vm';
 import { FileRef } from '@kalamdb/client';
 
-const read = (path: string) => readFileSync(join(import.meta.dirname, '../../examples/assistant-python', path), 'utf8');
+const read = (path: string) => readFileSync(join(import.meta.dirname, '../../examples', path), 'utf8');
 
 test("the team chat's configuration of Vite adds only its service worker", () => {
-  const own = read('../team-chat/web/vite.config.ts');
+  const own = read('team-chat/web/vite.config.ts');
   const common = own.replace(/^\/\/ Builds src\/sw[^]*?^}\);\n\n|^.*(-pwa|src\/sw\.ts).*\n|, installable/gm, '');
-  assert.equal(common, read('web/vite.config.ts'));
+  assert.equal(common, read('common/assistant/web/vite.config.ts'));
 });
 
 test('Vite and Caddy forward the same paths, including downloads and MCP', () => {
   const proxy: Record<string, string | { target: string }> = runInNewContext(
-    read('web/vite.config.ts').replace(/^import .*|^export default/gm, ''),
+    read('common/assistant/web/vite.config.ts').replace(/^import .*|^export default/gm, ''),
     { defineConfig: (config: object) => config, react() {}, contentSecurityPolicy() {}, process: { env: {} } },
   ).server.proxy;
   const vite = Object.entries(proxy).map(([path, to]) => [path, new URL(typeof to === 'string' ? to : to.target).port]);
-  const handlers = read('deploy/Caddyfile').matchAll(/handle (\S+) \{\s*reverse_proxy \S+:(\d+)/g);
+  const handlers = read('common/application/deploy/Caddyfile').matchAll(/handle (\S+) \{\s*reverse_proxy \S+:(\d+)/g);
   assert.deepEqual(
     [...handlers].map(([, pattern, port]) => [pattern, port]),
     vite.map(([path, port]) => [`${path}*`, port]),

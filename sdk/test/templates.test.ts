@@ -23,7 +23,8 @@ import { PIXEL, startModel } from './lib/openai.js';
 import { python, sources } from './lib/python.js';
 
 const root = resolve(import.meta.dirname, '../..');
-const template = join(root, 'examples/assistant-python');
+const template = join(makeTempDir(), 'app');
+execFileSync(cliBinary, ['init', '--template', 'assistant-python', template]);
 const read = (path: string) => readFileSync(resolve(template, path), 'utf8');
 const password = 'Long-Enough-7!';
 const WAIT_MS = 120_000;
@@ -115,7 +116,7 @@ async function screenshot(page: Page, name: string): Promise<void> {
 test('the tests pin the versions that the template installs', () => {
   const pins = (dir: string) => JSON.parse(read(join(root, dir, 'package.json'))).dependencies;
   const { dependencies, devDependencies } = JSON.parse(read('web/package.json'));
-  const backend = JSON.parse(read('../assistant-typescript/backend/package.json'));
+  const backend = JSON.parse(read(join(root, 'examples/assistant-typescript/backend/package.json')));
   assert.deepEqual([dependencies.ai, dependencies.zod], [backend.dependencies.ai, backend.dependencies.zod]);
   assert.deepEqual(
     { ...dependencies, ...devDependencies, ...backend.dependencies },

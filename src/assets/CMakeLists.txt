@@ -24,17 +24,17 @@ function(add_files names source)
     set(templates ${templates} PARENT_SCOPE)
 endfunction()
 
-add_files("assistant-python;assistant-typescript;team-chat" assistant-python
+add_files("assistant-python;assistant-typescript;team-chat" common/application
     .dockerignore .gitignore deploy/Caddyfile deploy/Dockerfile deploy/activate.sh deploy/assistant.service
     deploy/backups.sql deploy/compose.yml deploy/release.sh deploy/server.toml web/src/Account.tsx web/src/base.css
     web/src/ui.tsx web/policy.ts web/tsconfig.json)
-add_files("assistant-python;assistant-typescript" assistant-python
+add_files("assistant-python;assistant-typescript" common/assistant
     .env.example README.md migrations/0001_start.sql screenshot.png web/index.html web/package.json seed.sql
     web/src/Conversation.tsx web/src/Prompt.tsx web/src/Reply.tsx web/src/Markdown.tsx web/src/Formula.tsx
     web/src/Highlighted.tsx web/src/limits.ts
     web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/icons.tsx
     web/src/main.tsx web/src/queries.ts web/src/style.css migrations/allowed.sql web/vite.config.ts)
-add_files("assistant-typescript;team-chat" assistant-typescript
+add_files("assistant-typescript;team-chat" common/typescript
     backend/bundle.mjs backend/provider.ts backend/tsconfig.json deploy/backend.sh)
 add_files(assistant-python assistant-python
     backend/database.py backend/prompt.py backend/provider.py backend/scripted.py backend/search.py
@@ -52,7 +52,7 @@ add_files(team-chat team-chat kalam.toml seed.sql web/src/App.tsx
     web/public/icon-192.png web/public/icon-512.png web/src/workerUser.ts web/src/push.tsx web/src/sw.ts
     web/src/offline.ts)
 add_files(blank blank .gitignore README.md kalam.toml migrations/0001_start.sql seed.sql)
-add_files("assistant-python;assistant-typescript;team-chat;blank" assistant-python AGENTS.md)
+add_files("assistant-python;assistant-typescript;team-chat;blank" common AGENTS.md)
 list(TRANSFORM templates REPLACE ".*=" "" OUTPUT_VARIABLE template_paths)
 list(TRANSFORM template_paths PREPEND ${root}/examples/)
 add_custom_command(OUTPUT ${out}/templates.c

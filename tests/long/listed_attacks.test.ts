@@ -89,8 +89,7 @@ function assistant(statements: Record<string, string>): Application {
   };
 }
 
-// The template assistant-typescript has the migrations of assistant-python.
-const applications: Record<string, typeof teamChat> = { 'team-chat': teamChat, 'assistant-python': assistant };
+const applications: Record<string, typeof teamChat> = { 'team-chat': teamChat, 'common/assistant': assistant };
 
 /** Starts a server with a template and its accounts, which are created before the limits and the lists apply. */
 async function deploy(t: TestContext, template: string, attackers: number) {
@@ -334,7 +333,9 @@ async function run(t: TestContext, template: string, accounts: number): Promise<
 }
 
 if (process.env.KL_IT_ATTACKERS === undefined) {
-  const templates = readdirSync(examples).filter((name) => existsSync(join(examples, name, 'migrations/allowed.sql')));
+  const templates = readdirSync(examples, { recursive: true, encoding: 'utf8' }).filter((name) =>
+    existsSync(join(examples, name, 'migrations/allowed.sql')),
+  );
   for (const template of process.env.KL_IT_TEMPLATE ? [process.env.KL_IT_TEMPLATE] : templates) {
     for (const accounts of ACCOUNTS) {
       test(`${template} withstands its listed requests from ${accounts} accounts`, (t) => run(t, template, accounts));

@@ -10,7 +10,7 @@ import { type Call, createChat, isCall, type Part } from '@kalamdb/ai';
 import { Auth, createClient } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { build } from 'esbuild';
-import * as queries from '../../../examples/assistant-python/web/src/queries.js';
+import * as queries from '../../../examples/common/assistant/web/src/queries.js';
 import { eventually } from '../../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../../../tests/it/lib/server.js';
 import { blocks } from './documents.js';

@@ -91,7 +91,7 @@ async function randomChange(random: Random, root: Client, fresh: string): Promis
   ]);
 }
 
-for (const [index, template] of ['team-chat', 'assistant-python'].entries()) {
+for (const [index, template] of ['team-chat', 'common/assistant'].entries()) {
   test(`no random migration of ${template} breaks an older request`, async (t) => {
     const random = seeded(template, index + 1);
     const p = await setup(t, readTemplate(template));

@@ -102,7 +102,7 @@ test('deploy/docker/compose.cluster.yml starts a working cluster', { timeout: 60
   await Promise.all(nodes.map((node) => node.stop()));
 });
 
-const TEMPLATE = '../../examples/assistant-python/deploy/compose.yml';
+const TEMPLATE = '../../examples/common/application/deploy/compose.yml';
 
 test('the Compose files have only the top-level keys that Compose 1.29 accepts', () => {
   for (const name of ['compose.yml', 'compose.cluster.yml', TEMPLATE]) {
