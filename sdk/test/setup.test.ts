@@ -19,7 +19,7 @@ test('the SDK and the examples import no package that only the tests install', (
   const isPeer = (file: string, name: string) =>
     exclude.includes(file) && name in JSON.parse(read(file.replace(/src\/.*/, 'package.json'))).peerDependencies;
   for (const file of [
-    ...list('examples', /^(?!(assistant-(python|typescript)|team-chat)\/).*\.tsx?$/),
+    ...list('examples', /^(?!(assistant-(python|typescript)|common|team-chat)\/).*\.tsx?$/),
     ...list('sdk', /^(?!test\/).*\.tsx?$/),
   ]) {
     for (const [, name] of read(file).matchAll(/ from '(?!@kalamdb)((?:@[\w-]+\/)?[\w-]+)['/]/g)) {

@@ -122,7 +122,7 @@ test('the tests pin the versions that the template installs', () => {
     { ...dependencies, ...devDependencies, ...backend.dependencies },
     {
       ...pins('tests/clients/pins/assistant-web'),
-      typescript: pins('.').typescript,
+      typescript: pins('scripts/sdk').typescript,
       '@kalamdb/ai': 'file:../vendor/ai.tgz',
       '@kalamdb/client': 'file:../vendor/client.tgz',
       '@kalamdb/consumer': 'file:../vendor/consumer.tgz',
@@ -134,7 +134,7 @@ test('the tests pin the versions that the template installs', () => {
     /^(@?ai|zod)/.test(name),
   );
   for (const [name, version] of [...libraries, ...Object.entries(backend.devDependencies)]) {
-    assert.equal(version, tools.dependencies[name] ?? tools.devDependencies[name], name);
+    assert.equal(version, pins('scripts/sdk')[name] ?? tools.devDependencies[name], name);
   }
   const pinned = read(join(root, 'tests/clients/pins/python-sdk/requirements.txt')).split('\n');
   assert.deepEqual(
