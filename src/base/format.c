@@ -4,7 +4,10 @@
  *     26   KalamDB 0.1.0
  *     27   KalamDB 0.2.0: the job verify_backup, log entries in which rows follow a logout of the feed, the
  *          flag of a change record that covers all cascades, the time of a connector's error, and private channels
- *     28   KalamDB 0.3.0: the format record of a single server */
+ *     28   KalamDB 0.3.0: the format record of a single server, the table sections SHARE_HISTORY and NO_INVOKER, an
+ *          explicit NO FORCE, privileges that are denied to a role, restricted tokens, the extension of a topic's
+ *          record, the cause all_users, the losses and tombstones of consumer groups, the shared locations of a copied
+ *          directory, the flag of an origin that is a copy, and the digest of the signing secret in a manifest */
 #include "base/format.h"
 
 #include <stdatomic.h>

@@ -133,7 +133,7 @@ export const SAMPLES: Record<string, Sample> = {
   },
   view: {
     create: [
-      'CREATE VIEW o.z AS SELECT o.twice(id) AS n, body FROM o.notes; CREATE VIEW o.a AS SELECT * FROM o.z',
+      'CREATE VIEW o.z WITH (security_invoker = true) AS SELECT o.twice(id) AS n, body FROM o.notes; CREATE VIEW o.a WITH (security_invoker = true) AS SELECT * FROM o.z',
       'REVOKE SELECT ON o.a FROM anon',
     ],
     read: [read('SELECT * FROM o.a')],

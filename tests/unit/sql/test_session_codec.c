@@ -12,7 +12,7 @@
 /* Appends a session in which neighboring fields differ. */
 static void encode_sample(struct kl_buf *out) {
     const struct kl_agent agent = {
-        "0123456789abcdef", "helper", KL_AGENT_WRITE, 11, 12, 13, KL_ROLE_SERVICE, true, true};
+        "0123456789abcdef", "helper", KL_AGENT_WRITE, 11, 12, 13, KL_ROLE_SERVICE, true, true, {0}};
     struct kl_connection connection = {-7, KL_S("shop"), kl_settings_new(), 8, {.of[15] = {1, 2, -3}}};
     assert_int_equal(
         kl_settings_set(connection.settings, KL_S("TimeZone"), KL_S("Asia/Tokyo"), KL_SETTING_SESSION, NULL), KL_OK);
