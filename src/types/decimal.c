@@ -6,6 +6,7 @@
  * unscaled value, because a row from disk may contain one, so magnitudes are computed as unsigned numbers. */
 #include "base/float_text.h"
 #include "types/internal.h"
+#include "types/rounded_literal.h"
 
 #include <math.h>
 #include <stdio.h>
@@ -253,6 +254,17 @@ static enum kl_rc overflow(struct kl_type t, struct kl_err *err) {
 /* Returns the scale with which t was declared. It exceeds t.scale if the type was narrowed to 38 digits. */
 static int declared_scale(struct kl_type t) { return t.precision > 0 ? (int)(t.modifier & UINT16_MAX) : 0; }
 
+/* Reports that a value has digits which the declaration of t keeps, but t cannot store. */
+static enum kl_rc fail_lost_digits(struct kl_type t, struct kl_err *err) {
+    kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+        "decimal out of range: DECIMAL(%u, %d) can store only %u fractional digits", (unsigned)(t.modifier >> 16),
+        declared_scale(t), (unsigned)t.scale);
+    kl_err_hint(err,
+        "Use round(value, %u), or declare DECIMAL(38, %u) to round every value. NUMERIC stores any 38 digits.",
+        (unsigned)t.scale, (unsigned)t.scale);
+    return KL_E_TYPE;
+}
+
 /* Fails if the number in `text`, when it is rounded to the declared scale of t, has digits that t cannot store. */
 static enum kl_rc check_lost_digits(struct kl_type t, struct kl_slice text, struct kl_err *err) {
     struct dec_text number;
@@ -279,14 +291,7 @@ static enum kl_rc check_lost_digits(struct kl_type t, struct kl_slice text, stru
     if ((rounds_up ? n_nines : n_zeros) == declared_scale(t) - t.scale) {
         return KL_OK;
     }
-
-    kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
-        "decimal out of range: DECIMAL(%u, %d) can store only %u fractional digits", (unsigned)(t.modifier >> 16),
-        declared_scale(t), (unsigned)t.scale);
-    kl_err_hint(err,
-        "Use round(value, %u), or declare DECIMAL(38, %u) to round every value. NUMERIC stores any 38 digits.",
-        (unsigned)t.scale, (unsigned)t.scale);
-    return KL_E_TYPE;
+    return fail_lost_digits(t, err);
 }
 
 /* Parses a number, and rounds it to the scale of t if t has one. */
@@ -365,6 +370,9 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
             return overflow(c->to, c->err);
         }
         scale = c->to.scale;
+    }
+    if ((v->flags & KL_VAL_ROUNDED) && declared_scale(c->to) > c->to.scale && v->scale <= declared_scale(c->to)) {
+        return fail_lost_digits(c->to, c->err);
     }
     *ret = kl_val_decimal(unscaled, scale);
     return KL_OK;

@@ -1,5 +1,8 @@
 /* Decodes the values of literal and name tokens. See lex.h. */
 #include "sql/lex/lex.h"
+#include "types/rounded_literal.h"
+
+#define DIGITS_MAX 38 /* of a DECIMAL */
 
 /* Parses the `digits` hexadecimal digits of a \uXXXX or \UXXXXXXXX escape at p. Returns false if any is missing or
  * invalid. */
@@ -96,6 +99,22 @@ enum kl_rc kl_sql__string(const struct kl_tok *t, struct kl_arena *arena, struct
     return escapes && !kl_utf8_valid(*ret) ? KL_E_INVALID_SQL : KL_OK;
 }
 
+/* Returns true if the number in `text` has more significant digits than its unscaled value. */
+static bool was_rounded(struct kl_slice text, __int128 unscaled) {
+    size_t n_digits = 0, n_significant = 0;
+    for (size_t i = 0; i < text.len && text.ptr[i] != 'e' && text.ptr[i] != 'E'; i++) {
+        if (text.ptr[i] >= '1' && text.ptr[i] <= '9') {
+            n_significant = ++n_digits;
+        } else if (text.ptr[i] == '0' && n_digits > 0) {
+            n_digits++;
+        }
+    }
+    for (; unscaled != 0 && n_significant > 0; unscaled /= 10) {
+        n_significant--;
+    }
+    return n_significant > 0;
+}
+
 enum kl_rc kl_sql__number(struct kl_slice text, bool negative, struct kl_val *ret) {
     uint64_t v = 0;
     size_t i = 0;
@@ -112,7 +131,7 @@ enum kl_rc kl_sql__number(struct kl_slice text, bool negative, struct kl_val *re
     uint8_t scale, precision;
     enum kl_rc rc = kl_dec_parse(text, &dec, &scale, &precision);
     /* A number with an exponent may be too large or too small for DECIMAL, and then becomes a floating-point number. A
-     * number without an exponent must be represented exactly. */
+     * number without an exponent is always a DECIMAL, rounded to 38 digits. */
     double d;
     bool exponent = memchr(text.ptr, 'e', text.len) || memchr(text.ptr, 'E', text.len);
     if (exponent && kl_parse_double(text, &d) && (rc != KL_OK || kl_dec_to_double(dec, scale) != d)) {
@@ -123,6 +142,7 @@ enum kl_rc kl_sql__number(struct kl_slice text, bool negative, struct kl_val *re
         return KL_E_TYPE;
     }
     *ret = kl_val_decimal(negative ? -dec : dec, scale);
+    ret->flags |= precision == DIGITS_MAX && was_rounded(text, dec) ? KL_VAL_ROUNDED : 0;
     return KL_OK;
 }
 
