@@ -4,6 +4,7 @@
 #include "request/routine_host.h"
 #include "request/txn/stages.h"
 #include "request/write_reach.h"
+#include "sql/settings/migration.h"
 #include "storage/writer/locks/locks.h"
 #include "storage/writer/replicate.h"
 #include "txn/open_copy.h"
@@ -16,15 +17,18 @@ static bool can_roll_back(const struct kl_plan *p) {
 }
 
 /* Returns true if a statement in a transaction block requires an open transaction in the engine. */
-static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) {
+static bool needs_open(const struct kl_exec *x, const struct kl__stmt *s) {
+    const struct kl_exec_block *b = &x->block;
     const struct kl_plan *p = s->bound.plan;
     if (s->bound.explain != KL_EXPLAIN_NONE) {
         return s->bound.explain == KL_EXPLAIN_ANALYZE && !b->read_committed;
     }
     if (is_query(p) && s->step == NULL) {
         bool locks_sequence = p->uses & KL_USES_SEQUENCE && !b->implicit && !b->read_only;
-        return !b->read_committed || locks_sequence || kl__plan_locks_rows(p) || kl__statement_notifies(s) ||
-               kl__is_function_call(s);
+        /* A migration may later drop what it reads, and its commit must then detect concurrent writes. */
+        bool is_watched = kl_session_is_migration(&x->session) && !b->implicit && !b->read_only;
+        return !b->read_committed || locks_sequence || is_watched || kl__plan_locks_rows(p) ||
+               kl__statement_notifies(s) || kl__is_function_call(s);
     }
     if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
         /* SET CONSTRAINTS affects only later writes, so a read-only block needs no transaction for it. */
@@ -88,7 +92,7 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
         /* A forwarded statement was waiting for a lock, but has not been sent again. */
         kl__locks_release_after(&r->open->locker, r->open->locker.n_locks - 1);
     }
-    if (!x->block.begun || r->open != NULL || !needs_open(&x->block, s)) {
+    if (!x->block.begun || r->open != NULL || !needs_open(x, s)) {
         return KL_OK;
     }
     if (r->engine->follows) {
