@@ -8,7 +8,7 @@
 struct kl_live_client *kl_live_client_new(
     struct kl_live *l, struct kl_loop *loop, const struct kl_session *session, const struct kl_live_client_ops *ops) {
     struct kl_live__hub *h = kl_live__hub_of(l, loop);
-    struct kl_live_client *c = kl_xcalloc(1, sizeof(*c) + session->user.len);
+    struct kl_live_client *c = kl_xcalloc(1, sizeof(*c) + session->user.len + kl_live__agent_bytes(session));
     KL_ASSERT(session->user.len <= UINT16_MAX);
     c->hub = h;
     c->ops = *ops;
@@ -20,6 +20,7 @@ struct kl_live_client *kl_live_client_new(
     c->by_backend_agent = c->by_agent && session->agent->is_from_backend;
     c->user_len = (uint16_t)session->user.len;
     memcpy(c->user, session->user.ptr, session->user.len);
+    c->is_restricted = kl_live__agent_store(session, c->user + c->user_len);
     pthread_mutex_lock(&h->lock);
     c->prev = h->last_client;
     *(c->prev != NULL ? &c->prev->next : &h->clients) = c;

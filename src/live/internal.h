@@ -129,7 +129,9 @@ struct kl_live__query {
     bool omits_policies : 1; /* its observers must test the policies themselves */
     bool has_set_role : 1;   /* as in struct kl_session */
     bool by_service : 1;     /* the delegate is a service account */
-    /* parameter values, followed by their string data, the user name, the claims, the namespace and the delegate */
+    bool is_restricted : 1;  /* the agent's token can access only one namespace */
+    /* parameter values, followed by their string data, the user name, the claims, the namespace, the delegate and the
+     * agent; see kl_live__agent_store */
     struct kl_val vals[];
 };
 /* Returns true if the query is executed again after changes, and false if each change is matched against its filter. */
@@ -152,9 +154,16 @@ struct kl_live__query *kl_live__query_ref(struct kl_live__query *q); /* Adds a r
 void kl_live__query_free(struct kl_live__query *q);                  /* Releases a reference. Accepts NULL. */
 /* Returns the memory of the query's values and of their index entries, without that of its plan. */
 size_t kl_live__query_bytes(const struct kl_live__query *q);
-/* Returns a session in the default namespace with the given identity. The session borrows `user` and `claims`. */
+/* Returns a session in the default namespace with the given identity. The session borrows its arguments. */
 struct kl_session kl_live__session_of(
-    struct kl_slice user, enum kl_role role, bool acts_for_all, bool by_agent, struct kl_slice claims);
+    struct kl_slice user, enum kl_role role, bool acts_for_all, const struct kl_agent *agent, struct kl_slice claims);
+/* Returns the space that kl_live__agent_store needs, which is 0 unless the session's token is restricted. */
+size_t kl_live__agent_bytes(const struct kl_session *session);
+/* Stores a restricted token's agent after `end`, the end of a client's or query's strings, so that later binding and
+ * the functions that a query calls keep the restriction. Returns false if the session has no such token. */
+bool kl_live__agent_store(const struct kl_session *session, char *end);
+/* Returns the read-only agent of a client or query whose strings end at `end`. */
+const struct kl_agent *kl_live__agent_load(const char *end, bool is_restricted);
 /* Returns true if the result depends on the session. Only such a query stores the user's claims. */
 bool kl_live__query_uses_session(const struct kl_live__query *q);
 /* Returns the session in which the query runs. The session borrows its strings from `q`. */
@@ -167,7 +176,7 @@ struct kl_slice kl_live__query_owner(const struct kl_live__query *q);
 uint16_t kl_live__query_shard(const struct kl_live *l, const struct kl_live__query *q);
 /* Returns a copy of a query, which the caller owns. */
 struct kl_live__query *kl_live__query_copy(const struct kl_live__query *q);
-/* Returns true if both queries have the same plan key, parameter values, user, claims and agent flag, so that their
+/* Returns true if both queries have the same plan key, parameter values, user, claims and agent, so that their
  * subscriptions can share one query. If both have `has_viewers` set, their users and claims may differ. */
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b);
 /* Returns a hash that is consistent with kl_live__query_equal. */
@@ -357,6 +366,7 @@ struct kl_live_client {
     uint8_t role;
     bool acts_for_all : 1, by_agent : 1;
     bool by_backend_agent : 1; /* the agent's token is exempt from the allowed statements */
+    bool is_restricted : 1;    /* the agent's token can access only one namespace; the agent follows `user` */
     bool accepts_stale : 1;    /* see kl_live_client_accept_stale */
     bool is_resumed : 1;       /* `ready` is due even without output; see kl_live_client_await_space */
     bool is_evicted : 1;       /* `overrun` is set because the server is low on memory */
@@ -380,7 +390,8 @@ static inline struct kl_slice kl_live__client_payer(const struct kl_live_client 
 /* Returns the session of the client's user. The session borrows its strings from `c`. */
 static inline struct kl_session kl_live__client_session(const struct kl_live_client *c) {
     struct kl_slice claims = c->claims != NULL ? kl_slice_str(c->claims) : KL_SLICE_NONE;
-    return kl_live__session_of(kl_live__client_user(c), (enum kl_role)c->role, c->acts_for_all, c->by_agent, claims);
+    const struct kl_agent *agent = c->by_agent ? kl_live__agent_load(c->user + c->user_len, c->is_restricted) : NULL;
+    return kl_live__session_of(kl_live__client_user(c), (enum kl_role)c->role, c->acts_for_all, agent, claims);
 }
 /* Queues a frame for the client, taking over the caller's reference. If `f` is NULL because its allocation failed, the
  * client is disconnected. Frames with `is_response` set may exceed the queue's limit, up to a higher limit at which the

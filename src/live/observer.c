@@ -99,7 +99,7 @@ enum kl_rc kl_live__observer_bind(
     struct kl_live__hub *h = s->client->hub;
     const struct kl_session session = kl_live__client_session(s->client);
     if (kl_live__query_is_rerun(*query)) {
-        const struct kl_session exempt = kl_live__session_of(session.user, KL_ROLE_DBA, true, false, KL_SLICE_NONE);
+        const struct kl_session exempt = kl_live__session_of(session.user, KL_ROLE_DBA, true, NULL, KL_SLICE_NONE);
         struct kl_live__query *filter;
         KL_TRY(kl_live__query_bind_again(kl_live__hub_planner(h), *query, &exempt, &filter, err));
         kl_live__query_free(*query);

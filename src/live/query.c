@@ -20,6 +20,34 @@
 
 _Static_assert(KL_USER_ID_MAX <= UINT8_MAX, "a query stores the length of a user ID in one byte");
 
+/* ---- agents ---- */
+
+#define AGENT_BYTES (_Alignof(struct kl_agent) + sizeof(struct kl_agent))
+
+/* placeholder with read-only scope, used in the session of every live query that an agent has started */
+static const struct kl_agent reader = {.scopes = KL_AGENT_READ, .user_role = KL_ROLE_USER};
+
+static size_t agent_padding(const char *end) { return -(uintptr_t)end % _Alignof(struct kl_agent); }
+
+size_t kl_live__agent_bytes(const struct kl_session *session) {
+    return session->agent != NULL && session->agent->only_ns[0] != '\0' ? AGENT_BYTES : 0;
+}
+
+bool kl_live__agent_store(const struct kl_session *session, char *end) {
+    if (kl_live__agent_bytes(session) == 0) {
+        return false;
+    }
+    struct kl_agent *agent = (void *)(end + agent_padding(end));
+    *agent = reader;
+    memcpy(agent->name, session->agent->name, sizeof(agent->name));
+    memcpy(agent->only_ns, session->agent->only_ns, sizeof(agent->only_ns));
+    return true;
+}
+
+const struct kl_agent *kl_live__agent_load(const char *end, bool is_restricted) {
+    return is_restricted ? (const void *)(end + agent_padding(end)) : &reader;
+}
+
 /* ---- lifecycle ---- */
 
 static bool uses_session(const struct kl_plan *p) {
@@ -67,7 +95,8 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     struct kl_slice ns = kl_slice_eq_str(session->ns, "default") ? KL_SLICE_NONE : session->ns;
     struct kl_slice delegate = kl_session_delegate(session);
     size_t bytes = kl_vals_packed_bytes(b->vals, b->n_vals);
-    struct kl_live__query *q = kl_xcalloc(1, sizeof(*q) + bytes + user.len + claims.len + ns.len + delegate.len);
+    size_t strings = user.len + claims.len + ns.len + delegate.len;
+    struct kl_live__query *q = kl_xcalloc(1, sizeof(*q) + bytes + strings + kl_live__agent_bytes(session));
     kl_vals_pack(b->vals, b->n_vals, q->vals);
     char *at = (char *)q->vals + bytes;
     if (user.len > 0) {
@@ -97,6 +126,7 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
         q->has_viewers = obstacle == NULL;
     }
     q->by_agent = session->agent != NULL;
+    q->is_restricted = kl_live__agent_store(session, at + strings);
     q->acts_for_all = session->acts_for_all;
     q->has_set_role = session->has_set_role;
     q->by_service = delegate.len > 0 && session->actor_role == KL_ROLE_SERVICE;
@@ -154,8 +184,12 @@ static const char *end_of_values(const struct kl_live__query *q) {
     return (const char *)q->vals + kl_vals_packed_bytes(q->vals, q->n_vals);
 }
 
+static const char *end_of_strings(const struct kl_live__query *q) {
+    return end_of_values(q) + q->user_len + q->claims_len + q->ns_len + q->delegate_len;
+}
+
 static size_t allocated_bytes(const struct kl_live__query *q) {
-    return (size_t)(end_of_values(q) - (const char *)q) + q->user_len + q->claims_len + q->ns_len + q->delegate_len;
+    return (size_t)(end_of_strings(q) - (const char *)q) + (q->is_restricted ? AGENT_BYTES : 0);
 }
 
 struct kl_live__query *kl_live__query_copy(const struct kl_live__query *q) {
@@ -207,6 +241,16 @@ static struct kl_slice query_delegate(const struct kl_live__query *q) {
     return kl_slice(end_of_values(q) + q->user_len + q->claims_len + q->ns_len, q->delegate_len);
 }
 
+static const struct kl_agent *query_agent(const struct kl_live__query *q) {
+    return q->by_agent ? kl_live__agent_load(end_of_strings(q), q->is_restricted) : NULL;
+}
+
+/* Compares the restrictions of two agents' queries. The name of a restricted token counts, because errors show it. */
+static bool have_same_restriction(const struct kl_live__query *a, const struct kl_live__query *b) {
+    const struct kl_agent *x = query_agent(a), *y = query_agent(b);
+    return strcmp(x->only_ns, y->only_ns) == 0 && strcmp(x->name, y->name) == 0;
+}
+
 bool kl_live__query_uses_session(const struct kl_live__query *q) { return uses_session(q->plan); }
 
 struct kl_slice kl_live__query_owner(const struct kl_live__query *q) {
@@ -239,7 +283,8 @@ bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__
     if (!have_same_plan(a, b) || a->n_vals != b->n_vals || a->has_viewers != b->has_viewers ||
         a->sends_deltas != b->sends_deltas || a->by_agent != b->by_agent || a->operations != b->operations ||
         a->omits_policies != b->omits_policies || a->is_unindexed != b->is_unindexed ||
-        a->has_set_role != b->has_set_role || !kl_slice_eq(query_delegate(a), query_delegate(b))) {
+        a->has_set_role != b->has_set_role || !kl_slice_eq(query_delegate(a), query_delegate(b)) ||
+        (a->by_agent && !have_same_restriction(a, b))) {
         return false;
     }
     if (!a->has_viewers && (!kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b)) ||
@@ -258,9 +303,7 @@ bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__
 /* ---- evaluation ---- */
 
 struct kl_session kl_live__session_of(
-    struct kl_slice user, enum kl_role role, bool acts_for_all, bool by_agent, struct kl_slice claims) {
-    /* placeholder with read-only scope, used in the session of every live query that an agent has started */
-    static const struct kl_agent reader = {.scopes = KL_AGENT_READ, .user_role = KL_ROLE_USER};
+    struct kl_slice user, enum kl_role role, bool acts_for_all, const struct kl_agent *agent, struct kl_slice claims) {
     return (struct kl_session){.user = user,
         .role = role,
         .actor = user,
@@ -268,12 +311,12 @@ struct kl_session kl_live__session_of(
         .ns = KL_S("default"),
         .claims = claims,
         .acts_for_all = acts_for_all,
-        .agent = by_agent ? &reader : NULL};
+        .agent = agent};
 }
 
 struct kl_session kl_live__query_session(const struct kl_live__query *q) {
     struct kl_session session = kl_live__session_of(
-        kl_live__query_user(q), (enum kl_role)q->role, q->acts_for_all, q->by_agent, query_claims(q));
+        kl_live__query_user(q), (enum kl_role)q->role, q->acts_for_all, query_agent(q), query_claims(q));
     session.time = q->plan->time;
     if (q->delegate_len > 0) {
         session.actor = query_delegate(q);

@@ -85,8 +85,8 @@ void kl_mcp__close_client(struct kl_mcp__call *c) {
     }
 }
 
-/* A live query client has only a role and no token, so the token's permissions are checked here by binding the
- * query. */
+/* A live query client has only a role and the token's namespace, so the token's other permissions are checked here by
+ * binding the query. */
 enum kl_rc kl_mcp__check_live(
     struct kl_mcp__call *c, const struct kl_exec_part *query, struct kl_plan **ret, struct kl_err *err) {
     size_t bytes = query->sql.len;
