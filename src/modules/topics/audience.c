@@ -2,6 +2,7 @@
 #include "auth/privilege.h"
 #include "catalog/topics/audience.h"
 #include "modules/topics/connectors.h"
+#include "sql/bind/policy/settings.h"
 
 #include <stdlib.h>
 
@@ -20,6 +21,11 @@ static bool is_restricted(const struct kl_session *consumer, const struct kl_cat
            (kl_table_is_shared(t) && !kl_auth_has_select(consumer, cat, t));
 }
 
+/* Returns false if kl_sql_need_force_choice cannot fail. It does not search the policies, so it is cheap. */
+static bool may_need_force_choice(const struct kl_table *t) {
+    return t->n_policies > 0 && !t->options.force_row_security && !t->options.declines_force;
+}
+
 /* Returns a table that the consumer may not read in full and whose rows the topic receives, directly or as dead letters
  * of other topics. Returns NULL if there is none. */
 static const struct kl_table *find_policy_source(
@@ -32,7 +38,8 @@ static const struct kl_table *find_policy_source(
         }
         for (size_t k = 0; k < from->n_sources; k++) {
             const struct kl_table *t = kl_cat_table_by_id(cat, from->sources[k].table_id);
-            if (t != NULL && is_restricted(consumer, cat, t)) {
+            if (t != NULL &&
+                (is_restricted(consumer, cat, t) || kl_sql_need_force_choice(cat, consumer, t, NULL) != KL_OK)) {
                 return t;
             }
         }
@@ -77,7 +84,8 @@ static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct 
     bool has_policies = false;
     *ret = NULL;
     for (size_t i = 0; !has_policies && i < kl_cat_n_tables(cat); i++) {
-        has_policies = is_restricted(consumer, cat, kl_cat_table_at(cat, i));
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        has_policies = may_need_force_choice(t) || is_restricted(consumer, cat, t);
     }
     if (!has_policies) {
         return KL_OK;
@@ -106,6 +114,9 @@ enum kl_rc kl__topic_check_sources(
     enum kl_rc rc = find_upstream_policy_source(e, cat, topic, &consumer, &t, err);
     if (t != NULL && kl_auth_role_for_table(&consumer, t) == consumer.role) {
         rc = kl_auth_need_select(&consumer, cat, t, err);
+        if (rc == KL_OK) {
+            rc = kl_sql_need_force_choice(cat, &consumer, t, err);
+        }
     } else if (t != NULL) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for topic %s: it receives rows of %s, which %s",
             topic->qualified.ptr, t->qualified.ptr,
@@ -175,6 +186,9 @@ enum kl_rc kl__audience_check(
     const struct kl_table *table = m->table != NULL ? kl_cat_table_by_id(a->cat, m->table->id) : NULL;
     enum kl_audience audience = KL_AUDIENCE_ALL;
     if (table != NULL) {
+        KL_TRY(table != a->checked ? kl_sql_need_force_choice(a->cat, &consumer, table, err) : KL_OK);
+        a->checked = table;
+
         /* A bound account has its own groups. In any other group, skipping would take the message from a dba. */
         bool is_denied = is_restricted(&consumer, a->cat, table);
         *ret_hidden = is_denied && !consumer.acts_for_all;

@@ -14,7 +14,8 @@ struct kl__audience {
     struct kl_engine *engine;
     const struct kl_topic *topic;
     struct kl__consumer by;
-    struct kl_cat *cat; /* acquired on first use */
+    struct kl_cat *cat;             /* acquired on first use */
+    const struct kl_table *checked; /* the latest table that passed kl_sql_need_force_choice, or NULL */
     bool knows_letters;
     enum kl_audience letters;
 };

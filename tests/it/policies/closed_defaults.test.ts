@@ -5,6 +5,7 @@ import { after, before } from 'node:test';
 import { download, reference, storedName, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { PASSWORD, Wire } from '../lib/wire.js';
@@ -74,6 +75,24 @@ test('a custom setting is found through functions that are replaced later, and t
       await (isCustom ? backend.fail(sql, DENIED, /custom setting/) : backend.ok(sql));
     }
   }
+});
+
+test('a policy on a custom setting stops a service account that consumes the rows from a topic', async () => {
+  await root.all(`CREATE TABLE c.bills (id INT PRIMARY KEY, tenant TEXT);
+    CREATE POLICY tenant ON c.bills USING (tenant = current_setting('app.tenant', true));
+    CREATE TOPIC c.billing; ALTER TOPIC c.billing ADD SOURCE c.bills ON INSERT WITH (payload = 'full');
+    INSERT INTO c.bills VALUES (1, 'acme')`);
+  const { hint } = await backend.fail('SELECT * FROM c.bills', DENIED);
+  const consume = "CONSUME FROM c.billing GROUP 'workers' FROM EARLIEST";
+  assert.equal((await backend.fail(consume, DENIED, /custom setting/)).hint, hint);
+  const response = await backend.post('/v1/api/topics/consume', { topic_id: 'c.billing', group_id: 'http' });
+  assert.equal(response.status, 403);
+  assert.equal((await root.rows('CONSUME FROM c.billing FROM EARLIEST')).length, 1);
+
+  await root.ok('ALTER TOPIC c.billing DROP SOURCE c.bills ON INSERT');
+  assert.equal((await backend.fail(consume, DENIED, /custom setting/)).hint, hint);
+  await backend.ok('ALTER TABLE c.bills NO FORCE ROW LEVEL SECURITY');
+  assert.equal((await backend.rows(consume)).length, 1);
 });
 
 test('a bound account has the access of its users to a SHARED table', async () => {
@@ -179,4 +198,30 @@ test('a token with NAMESPACE can access only that namespace', async () => {
   assert.deepEqual(await agent.rows('SELECT id FROM board'), [[1]]);
   await neighbor.write('INSERT INTO diary DEFAULT VALUES');
   assert.deepEqual(await dora.rows('SELECT name FROM system.tokens WHERE NOT is_restricted'), [['free']]);
+});
+
+test('a watch keeps the namespace of its token when a view or a function is replaced', async () => {
+  await root.all(`CREATE NAMESPACE home; CREATE NAMESPACE away;
+    CREATE TABLE home.words (word TEXT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC');
+    CREATE TABLE away.words (word TEXT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC');
+    INSERT INTO home.words VALUES ('open'); INSERT INTO away.words VALUES ('secret')`);
+  const agent = await Agent.create(ann, 'watcher', "NAMESPACE = 'home'");
+  const free = await Agent.create(ann, 'free', "SCOPE = 'read'");
+  const untilWatches = (n: number) =>
+    eventually(async () => assert.equal(Number(await root.value('SELECT count(*) FROM system.live')), n));
+  for (const [sql, object] of [
+    ['SELECT word FROM home.latest', 'VIEW home.latest AS'],
+    ['SELECT max(home.peek()) FROM home.words', 'FUNCTION home.peek() RETURNS text STABLE RETURN'],
+  ]) {
+    const define = (ns: string) => root.ok(`CREATE OR REPLACE ${object} (SELECT max(word) AS word FROM ${ns}.words)`);
+    await define('home');
+    const since = (await agent.ok('watch', { sql, since: '0', seconds: 0 })).cursor;
+    await untilWatches(0);
+    const watches = [free, agent].map((one) => one.call('watch', { sql, since, seconds: 20 }));
+    await untilWatches(2);
+    await define('away');
+    const [allowed, denied] = await Promise.all(watches);
+    assert.match(allowed.text, /secret/);
+    assert.match(denied.text, /token "watcher" can access only namespace home/);
+  }
 });
