@@ -27,6 +27,8 @@ test('a user creates a token, reviews the changes of the agent, and revokes the 
   const { page, check } = await logIn(server, 'agents', { user: 'bob', role: 'user' });
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'Create your first token' }).click();
+  await dialog.getByText('The token can access only this namespace.').waitFor();
+  await dialog.getByLabel('Restrict to namespace').fill('app');
   await dialog.getByLabel('Name', { exact: true }).fill("Bob's helper");
   await page.keyboard.press('Enter');
   const secret = (await dialog.getByLabel('Secret').textContent())!;

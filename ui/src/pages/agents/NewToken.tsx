@@ -95,7 +95,14 @@ export function NewToken({ user, close }: { user?: string; close: () => void }) 
           set={setExpires}
           of={named(['1 hour', '1 day', '7 days', '30 days', '90 days', '365 days'])}
         />
-        <Field label="Namespace" placeholder="All namespaces" value={space} set={setSpace} proposals={spaces} />
+        <Field
+          label="Restrict to namespace"
+          hint="The token can access only this namespace. Leave it empty to allow all."
+          placeholder="All namespaces"
+          value={space}
+          set={setSpace}
+          proposals={spaces}
+        />
       </div>
       <fieldset class="agent-scopes">
         <legend>Permissions</legend>
