@@ -347,6 +347,34 @@ describe('routing between groups', { concurrency: false }, () => {
     await socket.close();
   });
 
+  test("a token's NAMESPACE applies to forwarded reads and writes", async () => {
+    await zero.root().all(`CREATE NAMESPACE near; CREATE NAMESPACE far; CREATE TOPIC far.events;
+      CREATE USER TABLE near.u (id INT); CREATE USER TABLE far.u (id INT);
+      CREATE SHARED TABLE near.s (id INT); CREATE POLICY everyone ON near.s USING (true);
+      CREATE SHARED TABLE far.s (id INT); CREATE POLICY everyone ON far.s USING (true);
+      CREATE FUNCTION near.copy(n INT) RETURNS int LANGUAGE plpgsql
+        AS $$ BEGIN EXECUTE 'INSERT INTO ' || 'far.u VALUES (1)'; RETURN n; END $$`);
+    const denied = /only namespace near/;
+    for (const user of [ann, bob]) {
+      const token = await Agent.create(user, 'near', "SCOPE = 'read, write, write:shared, topic', NAMESPACE = 'near'");
+      for (const agent of [zero, leader, follower].map((node) => token.at(node))) {
+        for (const table of ['u', 's']) {
+          await agent.write(`INSERT INTO ${table} VALUES (1)`);
+          await assert.rejects(agent.write(`INSERT INTO far.${table} VALUES (1)`), denied);
+          await assert.rejects(agent.rows(`SELECT id FROM far.${table}`), denied);
+          await assert.rejects(
+            agent.write([`INSERT INTO ${table} VALUES (2)`, `DELETE FROM far.u WHERE id = 1`]),
+            denied,
+          );
+        }
+        await assert.rejects(agent.write('INSERT INTO u VALUES (near.copy(2))'), denied);
+        assert.match(await agent.fails('topic', { action: 'receive', topic: 'far.events' }), denied);
+      }
+      assert.deepEqual(await user.rows('SELECT id FROM near.u'), [[1], [1], [1]]);
+      assert.deepEqual(await user.rows('SELECT id FROM far.u UNION ALL SELECT id FROM far.s'), []);
+    }
+  });
+
   test('notifications reach the listeners of every group', async () => {
     const wires = await Promise.all(
       [zero, follower].map((node) => Wire.connect(node, { user: 'ann', password: PASSWORD })),

@@ -6,6 +6,7 @@ import { after, before } from 'node:test';
 import { runJob } from '../lib/group_recovery.js';
 import { addGroup, type Sharded, startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
+import { Agent } from '../lib/mcp.js';
 import { preload } from '../lib/preload.js';
 import { eventually, sleep } from '../lib/random.js';
 import { makeStorageDir, makeTempDir, previousFormat, Server, serverBinary } from '../lib/server.js';
@@ -90,6 +91,10 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     for (const object of ['SELECT ON news', 'USAGE ON SCHEMA public']) {
       await root.fail(`REVOKE ${object} FROM service_role`, undefined, NEEDS_UPGRADE);
     }
+    for (const node of [zero, one]) {
+      const error = await node.root().fail("CREATE TOKEN 'a' WITH (NAMESPACE = 'public')", undefined, NEEDS_UPGRADE);
+      assert.match(error.hint!, /run CLUSTER UPGRADE/);
+    }
     await zero.createUser('pool', 'service');
     const wire = await Wire.connect(zero, { user: 'pool' });
     await assert.rejects(wire.rows("SET kalam.as_user = 'ann'"), NEEDS_UPGRADE);
@@ -113,6 +118,15 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     await assertCompletes(root, restores[0]);
     for (const sql of statements) {
       await root.all(sql);
+    }
+  });
+
+  test('enforces the NAMESPACE of a token in both groups after CLUSTER UPGRADE', async () => {
+    await root.all('CREATE NAMESPACE near; CREATE USER TABLE near.u (id INT); CREATE USER TABLE public.far (id INT)');
+    const token = await Agent.create(await one.login('ann'), 'near', "SCOPE = 'read, write', NAMESPACE = 'near'");
+    for (const agent of [token.at(zero), token.at(one)]) {
+      await agent.write('INSERT INTO u VALUES (1)');
+      await assert.rejects(agent.write('INSERT INTO public.far VALUES (1)'), /only namespace near/);
     }
   });
 });
