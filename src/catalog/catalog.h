@@ -854,6 +854,7 @@ struct kl_topic_options {
     const char *dead_letter;
     bool fair;                 /* groups receive messages round-robin across users */
     bool keeps_unacknowledged; /* retention_seconds does not remove a message that a group has not acknowledged */
+    bool replace_on_restore;   /* RESTORE DATABASE replaces the topic even if it has had messages */
 };
 #define KL_TOPIC_DEFAULTS                                                                                              \
     ((struct kl_topic_options){.partitions = 1,                                                                        \

@@ -62,6 +62,7 @@ static struct kl_topic_options new_options(const struct kl_topic *topic, const s
     o.max_deliveries = t->specified & KL_TOPIC_MAX_DELIVERIES ? to->max_deliveries : o.max_deliveries;
     o.dead_letter = t->specified & KL_TOPIC_DEAD_LETTER ? to->dead_letter : o.dead_letter;
     o.fair = t->specified & KL_TOPIC_FAIR ? to->fair : o.fair;
+    o.replace_on_restore = t->specified & KL_TOPIC_REPLACE_ON_RESTORE ? to->replace_on_restore : o.replace_on_restore;
     return o;
 }
 

@@ -6,6 +6,7 @@
  *   | u8 fair
  *   | extension: u8 keeps unacknowledged | each source: u8 omits all_users
  *     | the legacy audiences: u8 rows | u8 keys | u8 dead letters | i64 time of the keys
+ *     | u8 replace on restore, which is omitted if it is false
  *
  * The upper four bits of the payload byte are the first four causes that the source omits.
  *
@@ -50,7 +51,8 @@ void kl_topic_unref(struct kl_topic *t) {
 static bool omits(const struct kl_topic_source *s, enum kl_cause cause) { return s->omitted_causes >> cause & 1; }
 
 static bool needs_extension(const struct kl_topic *t) {
-    bool is_needed = t->options.keeps_unacknowledged || kl_topic_legacy_audience(t) != KL_AUDIENCE_ALL;
+    bool is_needed = t->options.keeps_unacknowledged || t->options.replace_on_restore ||
+                     kl_topic_legacy_audience(t) != KL_AUDIENCE_ALL;
     for (size_t i = 0; i < t->n_sources; i++) {
         is_needed |= omits(&t->sources[i], KL_CAUSE_ALL_USERS) != omits(&t->sources[i], KL_CAUSE_MIGRATION);
     }
@@ -91,6 +93,9 @@ void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
     kl_buf_u8(out, (uint8_t)t->legacy.keys);
     kl_buf_u8(out, (uint8_t)t->legacy.letters);
     kl_buf_le64(out, (uint64_t)t->legacy.keys_us);
+    if (o->replace_on_restore) {
+        kl_buf_u8(out, true);
+    }
 }
 
 /* Reads a string into the arena. Returns NULL if the string is empty. Sets r->failed on error. */
@@ -141,6 +146,7 @@ static void read_extension(struct kl_reader *r, struct kl_topic *t, struct kl_to
         t->legacy.keys = kl_read_u8(r);
         t->legacy.letters = kl_read_u8(r);
         t->legacy.keys_us = (int64_t)kl_read_le64(r);
+        t->options.replace_on_restore = r->ptr < r->end && kl_read_u8(r) != 0;
         r->failed |= kl_topic_legacy_audience(t) > KL_AUDIENCE_ADMINS;
     }
 }

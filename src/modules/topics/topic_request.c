@@ -178,6 +178,18 @@ static enum kl_rc check_topic(const struct topic_run *r) {
         r->engine, r->request->session, kl_slice_str(r->topic->ns), kl_slice_str(r->topic->name), &r->request->err);
 }
 
+/* Sets the error for a topic that was dropped during a request. It is retryable if a restore may have replaced it. */
+static enum kl_rc fail_dropped(const struct topic_run *r) {
+    struct kl_topic_request *x = r->request;
+    kl_auto_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
+    if (r->topic->options.replace_on_restore && kl_cat_topic_named(cat, r->topic->qualified.ptr) != NULL) {
+        kl_fail(&x->err, KL_E_CLUSTER_UNAVAILABLE, "topic \"%.*s\" was replaced", KL_FMT(x->topic));
+        kl_err_hint(&x->err, "Repeat the request.");
+        return KL_E_CLUSTER_UNAVAILABLE;
+    }
+    return kl_fail(&x->err, KL_E_NOT_FOUND, "Topic '%.*s' does not exist", KL_FMT(x->topic));
+}
+
 /* Checks the access to the topic again and fetches messages once. Stores the results in the request and in r->wait. */
 static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
     struct kl_topic_request *x = r->request;
@@ -188,7 +200,7 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
         return kl_fail(&x->err, KL_E_CANCELLED, "the client has disconnected");
     }
     if (!refresh_topic(r)) {
-        return kl_fail(&x->err, KL_E_NOT_FOUND, "Topic '%.*s' does not exist", KL_FMT(x->topic));
+        return fail_dropped(r);
     }
     struct kl_consume c = {.topic = r->topic,
         .group = x->group,

@@ -108,13 +108,20 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_topic_options *o) {
             return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "topic option fair must be true or false");
         }
         *specified |= KL_TOPIC_FAIR;
+    } else if (kl_slice_eq(name, KL_S("replace_on_restore"))) {
+        o->replace_on_restore = kl_sql__take(p, "true");
+        if (!o->replace_on_restore && !kl_sql__take(p, "false")) {
+            return kl_fail_at(
+                p->err, KL_E_INVALID_SQL, kl_sql__here(p), "topic option replace_on_restore must be true or false");
+        }
+        *specified |= KL_TOPIC_REPLACE_ON_RESTORE;
     } else if (kl_slice_eq(name, KL_S("dead_letter"))) {
         *specified |= KL_TOPIC_DEAD_LETTER;
         return take_dead_letter(p, &o->dead_letter);
     } else {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
             "unknown topic option \"%.*s\"; expected retention_seconds, retention_bytes, visibility_timeout_seconds, "
-            "max_deliveries, dead_letter or fair",
+            "max_deliveries, dead_letter, fair or replace_on_restore",
             KL_FMT(name));
     }
     return KL_OK;

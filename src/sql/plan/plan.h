@@ -354,7 +354,8 @@ enum kl_topic_option {
     KL_TOPIC_VISIBILITY = 4,
     KL_TOPIC_MAX_DELIVERIES = 8,
     KL_TOPIC_DEAD_LETTER = 16,
-    KL_TOPIC_FAIR = 32
+    KL_TOPIC_FAIR = 32,
+    KL_TOPIC_REPLACE_ON_RESTORE = 64
 };
 struct kl_plan_topic {
     struct kl_slice ns, name;

@@ -125,6 +125,7 @@ static void add_topic_options(struct kl__dump *d, const struct kl_topic *t) {
     }
     kl_buf_printf(d->text, ", retention_bytes = %llu, visibility_timeout_seconds = %u, max_deliveries = %u, fair = %s",
         (unsigned long long)o->retention_bytes, o->visibility_seconds, o->max_deliveries, o->fair ? "true" : "false");
+    kl_buf_puts(d->text, o->replace_on_restore ? ", replace_on_restore = true" : "");
     if (kl_cat_topic_named(d->cat, o->dead_letter) != NULL) {
         kl_buf_printf(d->text, ", dead_letter = '%s'", o->dead_letter);
     }

@@ -7,13 +7,14 @@ import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, checkData, jobOf } from '../lib/cold.js';
 import { copyByDump } from '../lib/copies.js';
 import { filesWith, masterKey } from '../lib/encryption.js';
-import type { Client } from '../lib/http.js';
+import type { Client, Row } from '../lib/http.js';
 import { lostMachineStatements } from '../lib/lost_machine.js';
 import { startS3 } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { slowIf, test } from '../lib/test.js';
 import { Receiver } from '../lib/webhooks.js';
+import { Socket } from '../lib/ws.js';
 
 const WAIT_MS = 90_000;
 
@@ -199,6 +200,33 @@ test('a second restore revokes the logins that the log drops, and reports what i
   assert.deepEqual(await target.rows('SELECT name FROM system.tokens'), [['kept']]);
   const active = 'SELECT user_id FROM system.users WHERE deleted_at IS NULL ORDER BY 1';
   assert.deepEqual(await target.rows(active), await source.rows(active));
+});
+
+test('a restore in place gives a running worker the messages that were waiting', { pausesMoves: true }, async (t) => {
+  const dir = makeTempDir();
+  const root = (await start(t)).root();
+  await root.all(`CREATE NAMESPACE n; CREATE USER TABLE n.notes (id INT PRIMARY KEY);
+    CREATE TOPIC n.jobs WITH (replace_on_restore = true); ALTER TOPIC n.jobs ADD SOURCE n.notes ON INSERT;
+    INSERT INTO n.notes VALUES (1)`);
+  const acknowledge = (m: Row) => root.ok(`ACK n.jobs GROUP 'w' PARTITION ${m.partition_id} OFFSET ${m.offset}`);
+  await acknowledge((await root.objects("CONSUME FROM n.jobs GROUP 'w' FROM EARLIEST"))[0]);
+  await root.ok('INSERT INTO n.notes VALUES (2)');
+  await run(root, `BACKUP DATABASE TO '${dir}/backup'`);
+  await root.ok('INSERT INTO n.notes VALUES (3)');
+  for (const m of await root.objects("CONSUME FROM n.jobs GROUP 'w'")) await acknowledge(m);
+
+  const socket = await Socket.open(root);
+  t.after(() => socket.close());
+  socket.send({ type: 'consume', consume: { id: 'w', topic_id: 'n.jobs', group_id: 'w' } });
+  await socket.find((m) => m.type === 'consume_ack');
+  assert.doesNotMatch(await run(root, `RESTORE DATABASE FROM '${dir}/backup'`), /skipped the messages/);
+  const { messages } = await socket.find((m) => m.type === 'topic_messages');
+  const ids = (messages as Row[]).map((m) => JSON.parse(Buffer.from(String(m.payload), 'base64').toString()).id);
+  assert.deepEqual(ids, [2]);
+  assert.match(
+    JSON.stringify(await root.rows('SELECT definition FROM kalam_definitions()')),
+    /replace_on_restore = true/,
+  );
 });
 
 test('a recovery fills unused topics, keeps the sessions, and resumes the log at once', {

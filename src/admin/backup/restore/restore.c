@@ -32,7 +32,7 @@ struct job {
     struct kl_slice ns; /* namespace to restore; empty means the whole database */
     struct kl__restore_list topics, schedules, connectors;
     struct kl_map reservations;
-    struct kl_topic_load *messages;      /* the messages and groups of the topics that are new or unused here */
+    struct kl_topic_load *messages;      /* the messages and groups of the topics that are new or replaced here */
     struct kl__restore_list changed;     /* users who must log in again because their role or credentials changed */
     struct kl__restore_list displaced;   /* users whose email address was given to a restored account */
     size_t n_lost_addresses;             /* number of those users who are left without an address */
@@ -102,12 +102,18 @@ static enum kl_rc is_unused(struct kl_engine *e, struct kl_topic *t, bool *ret, 
     return KL_OK;
 }
 
-/* Adds a topic of the backup to the load, unless this server's topic of that name has had messages. */
+/* Sets *ret to true if the backup's topic may replace this existing one. */
+static enum kl_rc is_replaceable(struct kl_engine *e, struct kl_topic *t, bool *ret, struct kl_err *err) {
+    *ret = t->options.replace_on_restore;
+    return *ret ? KL_OK : is_unused(e, t, ret, err);
+}
+
+/* Adds a topic of the backup to the load, unless this server's topic of that name must be kept. */
 static enum kl_rc choose_topic(struct job *j, const struct kl_topic *t, uint32_t old_id, struct kl_err *err) {
     kl_auto_cat *cat = kl_catalog_acquire(j->run.engine->options.catalog);
     struct kl_topic *existing = kl_cat_topic(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
     bool loads = true;
-    KL_TRY(existing != NULL ? is_unused(j->run.engine, existing, &loads, err) : KL_OK);
+    KL_TRY(existing != NULL ? is_replaceable(j->run.engine, existing, &loads, err) : KL_OK);
     if (loads && old_id != 0) {
         kl_topic_load_add(j->messages, old_id, t->options.partitions);
     }
@@ -390,18 +396,18 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
     return KL_OK;
 }
 
-/* Drops the existing topic that `loaded` replaces, if only the latter has had messages. */
-static enum kl_rc drop_unused_topic(struct job *j, struct kl_topic *loaded, struct kl_err *err) {
+/* Drops the existing topic that `loaded` replaces, if it is replaceable and the latter has had messages. */
+static enum kl_rc drop_replaced_topic(struct job *j, struct kl_topic *loaded, struct kl_err *err) {
     struct kl_engine *e = j->run.engine;
     struct kl_topic *existing =
         kl_cat_topic(kl_catalog_draft(e->options.catalog), kl_slice_str(loaded->ns), kl_slice_str(loaded->name));
-    bool is_empty = true, is_still_unused;
+    bool is_empty = true, replaces;
     KL_TRY(existing != NULL ? is_unused(e, loaded, &is_empty, err) : KL_OK);
     if (is_empty) {
         return KL_OK;
     }
-    KL_TRY(is_unused(e, existing, &is_still_unused, err));
-    if (!is_still_unused) {
+    KL_TRY(is_replaceable(e, existing, &replaces, err));
+    if (!replaces) {
         return kl__restore_list_add(&j->run, &j->kept_topics, loaded->qualified, KL_S(""), err);
     }
     kl_cat_drop_topic(e->options.catalog, existing);
@@ -419,7 +425,7 @@ static enum kl_rc put_topic(struct job *j, const struct kl__restore_item *x, str
     struct kl_topic *loaded;
     KL_TRY(kl_topic_decode_copy(x->record, &loaded, err));
     loaded->id = id;
-    enum kl_rc rc = drop_unused_topic(j, loaded, err);
+    enum kl_rc rc = drop_replaced_topic(j, loaded, err);
     kl_topic_unref(loaded);
     KL_TRY(rc);
     return kl_cat_copy_topic_as(catalog, x->record, id, err);
