@@ -345,20 +345,29 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Fails if the dump would omit stored files, unless an option accepts that. */
+/* Returns the type of the content that a step may omit from its table: KL_T_FILE, KL_T_DOCUMENT or KL_T_NULL. */
+static uint8_t omitted_content(const struct kl_dump *d, const json_t *step) {
+    if (strcmp(kl_dump__text(&d->steps, step, "kind"), "files") == 0 && kl_dump__includes_step(d, step)) {
+        return KL_T_FILE;
+    }
+    return d->cli->options.copy.postgres && kl_dump__step_is(d, step, "rows") ? KL_T_DOCUMENT : KL_T_NULL;
+}
+
+/* Fails if the dump would omit stored files or, for PostgreSQL, documents, unless an option accepts that. */
 static enum kl_rc reject_files(struct kl_dump *d, struct kl_err *err) {
     size_t i;
     json_t *step;
     KL_DUMP_EACH_ROW(&d->steps, i, step) {
-        if (d->cli->options.copy.without_files || strcmp(kl_dump__text(&d->steps, step, "kind"), "files") != 0 ||
-            !kl_dump__includes_step(d, step)) {
+        uint8_t type = omitted_content(d, step);
+        if (d->cli->options.copy.without_files || type == KL_T_NULL) {
             continue;
         }
         kl_autofree char *table = kl_dump__step_name(d, step);
-        bool has_files;
-        KL_TRY(kl_copy__table_has_files(d->cli, table, &has_files, err));
-        if (has_files) {
-            kl_fail(err, KL_E_EXEC, "the dump would omit the stored files of table %s", table);
+        bool has_content;
+        KL_TRY(kl_copy__table_has_content(d->cli, table, type, &has_content, err));
+        if (has_content) {
+            kl_fail(err, KL_E_EXEC, "the dump would omit the %s of table %s",
+                type == KL_T_FILE ? "stored files" : "documents", table);
             kl_err_hint(
                 err, "Use BACKUP DATABASE to include them, or add --without-files to dump only their references.");
             return KL_E_EXEC;

@@ -4,7 +4,7 @@
  * 1. One transaction creates the schemas and types, then the tables with their rows, and then the keys, indexes
  *    and foreign keys.
  * 2. Statements that contain expressions run individually, because PostgreSQL may not support an expression. If one of
- *    them fails, the others still take effect. */
+ *    them fails, the others still take effect, and the script fails at its end. */
 #include "cli/dump.h"
 
 #include <stdlib.h>
@@ -26,8 +26,17 @@ static const char head[] =
 static const char after_data[] =
     "COMMIT;\n\n"
     "-- If PostgreSQL lacks a function that one of the following statements uses, psql reports an error and\n"
-    "-- continues. Fix those statements manually.\n"
+    "-- continues, and exits with status 3. Fix those statements manually.\n"
+    "\\set LAST_ERROR_SQLSTATE 00000\n"
     "\\set ON_ERROR_STOP off\n";
+
+static const char final_check[] =
+    "\n\\set ON_ERROR_STOP on\n"
+    "SELECT :'LAST_ERROR_SQLSTATE' <> '00000' AS kalam_has_failed \\gset\n"
+    "\\if :kalam_has_failed\n"
+    "DO $$ BEGIN RAISE 'the rows were loaded, but some objects were not created'\n"
+    "  USING HINT = 'Fix and run the statements that failed above before you use the database.'; END $$;\n"
+    "\\endif\n";
 
 /* ---- rows, in the text format of COPY ---- */
 
@@ -158,6 +167,6 @@ enum kl_rc kl_dump__postgres(struct kl_dump *d, struct kl_err *err) {
             d->n_tables += kl_dump__step_is(d, step, "table") || kl_dump__step_is(d, step, "view");
         }
     }
-    kl_buf_puts(&d->out, has_committed ? "" : "COMMIT;\n");
+    kl_buf_puts(&d->out, has_committed ? final_check : "COMMIT;\n");
     return kl_dump__flush(d, err);
 }

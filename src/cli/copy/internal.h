@@ -113,8 +113,10 @@ enum kl_rc kl_copy__is_admin(struct kl_cli *cli, bool *ret, struct kl_err *err);
 /* Sets *ret to the name of a USER table that the query reads only for the caller, although other users have rows in it,
  * or to NULL. The caller must be an administrator, and frees *ret. */
 enum kl_rc kl_copy__find_other_users(struct kl_cli *cli, struct kl_slice query, char **ret, struct kl_err *err);
-/* Sets *ret to true if any user has a row in the table that references a stored file. */
-enum kl_rc kl_copy__table_has_files(struct kl_cli *cli, const char *table, bool *ret, struct kl_err *err);
+/* Sets *ret to true if any user has a row in the table that references stored content of `type`, which is
+ * KL_T_FILE or KL_T_DOCUMENT. */
+enum kl_rc kl_copy__table_has_content(
+    struct kl_cli *cli, const char *table, uint8_t type, bool *ret, struct kl_err *err);
 /* Returns true if a cell references a stored file, rather than one that an earlier dump has detached. */
 bool kl_copy__is_stored_file(const json_t *cell, struct kl_type type);
 

@@ -81,16 +81,17 @@ enum kl_rc kl_copy__find_other_users(struct kl_cli *cli, struct kl_slice sql, ch
     return KL_OK;
 }
 
-enum kl_rc kl_copy__table_has_files(struct kl_cli *cli, const char *table, bool *ret, struct kl_err *err) {
+enum kl_rc kl_copy__table_has_content(
+    struct kl_cli *cli, const char *table, uint8_t type, bool *ret, struct kl_err *err) {
     struct kl_copy_columns columns = {0};
     kl_auto_buf condition = {0};
     bool exists;
     enum kl_rc rc = kl_copy__read_table(cli, NULL, kl_slice_str(table), &columns, &exists, err);
     for (size_t i = 0; rc == KL_OK && i < columns.n; i++) {
-        if (columns.all[i].type.id == KL_T_FILE) {
+        if (columns.all[i].type.id == type) {
             kl_buf_puts(&condition, condition.len > 0 ? " OR " : "");
             kl_name_to_sql(kl_slice_str(columns.all[i].name), &condition);
-            kl_buf_puts(&condition, "::TEXT !~ '\"detached\" *: *true'");
+            kl_buf_puts(&condition, type == KL_T_DOCUMENT ? " IS NOT NULL" : "::TEXT !~ '\"detached\" *: *true'");
         }
     }
     kl_copy_columns_free(&columns);

@@ -84,8 +84,11 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   const postgres = await Postgres.start();
   t.after(() => postgres.stop());
   const load = run(join(pgBin, 'psql'), '-Xq', '-h', postgres.dir, '-U', 'postgres', '-f', 'all.sql');
-  assert.equal(load.status, 0, load.stderr);
-  assert.deepEqual(load.stderr.match(/ERROR: .*/g), ['ERROR:  column "_seq" does not exist']);
+  assert.equal(load.status, 3, load.stderr);
+  assert.deepEqual(load.stderr.match(/ERROR: .*/g), [
+    'ERROR:  column "_seq" does not exist',
+    'ERROR:  the rows were loaded, but some objects were not created',
+  ]);
 
   const pg = await postgres.connect();
   const rows = async (sql: string) => (await pg.ok(sql)).rows;
@@ -145,10 +148,29 @@ test('the functions of extensions load, whichever schema qualifies them', { skip
   });
   const input = run(cliBinary, '-p', String(server.port), 'dump', '--postgres', 'ext').stdout;
   const target = ['-h', postgres.dir, '-U', 'postgres'];
-  assert.doesNotMatch(spawnSync(join(pgBin, 'psql'), ['-Xq', ...target], { input, encoding: 'utf8' }).stderr, /ERROR/);
+  const load = spawnSync(join(pgBin, 'psql'), ['-Xq', ...target], { input, encoding: 'utf8' });
+  assert.doesNotMatch(load.stderr, /ERROR/);
+  assert.equal(load.status, 0);
   await pg.ok('INSERT INTO ext.teams DEFAULT VALUES');
   const { rows } = await pg.ok('UPDATE ext.teams SET a = a RETURNING num_nulls(a, b, c, d, at)');
   assert.deepEqual(rows, [['0']]);
+});
+
+test('a dump for PostgreSQL fails if it would omit documents', async () => {
+  const kalam = (...args: string[]) => run(cliBinary, '-p', String(server.port), ...args);
+  const commands = [['dump', '--postgres', 'wiki']];
+  await server.root().all('CREATE USER TABLE wiki.pages (id INT PRIMARY KEY, body DOCUMENT)');
+  const writer = await server.createUser('writer');
+  await writer.ok('INSERT INTO wiki.pages VALUES (1, NULL)');
+  for (const args of commands) assert.equal(kalam(...args).status, 0);
+
+  await writer.ok(`INSERT INTO wiki.pages VALUES (2, '${2n ** 62n}')`);
+  for (const args of commands) {
+    const { status, stdout, stderr } = kalam(...args);
+    assert.deepEqual([status, stdout], [1, '']);
+    assert.match(stderr, /would omit the documents of .*--without-files/s);
+    assert.equal(kalam(...args, '--without-files').status, 0);
+  }
 });
 
 test('pg_dumpall gets an error that recommends kalam dump --postgres', { skip }, () => {
