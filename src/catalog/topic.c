@@ -170,7 +170,7 @@ enum kl_rc kl_cat_drop_source(struct kl_catalog *c, struct kl_topic *t, uint32_t
         if (s->table_id != table_id || s->op != op) {
             sources[n++] = *s;
         } else {
-            kl_catalog__add_legacy(&spec.legacy, s, kl_cat_table_by_id(kl_catalog__base(c), table_id));
+            kl_catalog__add_legacy(kl_catalog__base(c), &spec.legacy, s);
         }
     }
     if (n == t->n_sources) {

@@ -1,13 +1,21 @@
 #include "catalog/topics/audience.h"
 #include "base/format.h"
 #include "catalog/internal.h"
+#include "catalog/privilege.h"
 
-enum kl_audience kl_table_audience(const struct kl_table *t) {
+/* Returns true if service_role lacks SELECT on the table or USAGE on its namespace. */
+static bool is_revoked_from_service(const struct kl_cat *cat, const struct kl_table *t) {
+    const struct kl_namespace *ns = kl_cat_namespace(cat, kl_slice_str(t->ns));
+    return t->privileges.revoked[KL_GRANTEE_SERVICE] & KL_PRIVILEGE_SELECT ||
+           (ns != NULL && !(kl_usage_roles(ns->usage) & 1u << KL_GRANTEE_SERVICE));
+}
+
+enum kl_audience kl_table_audience(const struct kl_cat *cat, const struct kl_table *t) {
     if (t == NULL) {
         return KL_AUDIENCE_ALL;
     }
     bool has_rules = t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET;
-    if (has_rules && t->options.force_row_security) {
+    if ((has_rules && t->options.force_row_security) || is_revoked_from_service(cat, t)) {
         return KL_AUDIENCE_ADMINS;
     }
     return has_rules || kl_table_is_shared(t) ? KL_AUDIENCE_UNBOUND : KL_AUDIENCE_ALL;
@@ -29,7 +37,7 @@ enum kl_audience kl_cat_topic_audience(const struct kl_cat *cat, const struct kl
         }
         audience = KL_MAX(audience, kl_topic_legacy_audience(from));
         for (size_t k = 0; k < from->n_sources; k++) {
-            audience = KL_MAX(audience, kl_table_audience(kl_cat_table_by_id(cat, from->sources[k].table_id)));
+            audience = KL_MAX(audience, kl_table_audience(cat, kl_cat_table_by_id(cat, from->sources[k].table_id)));
         }
     }
     return audience;
@@ -54,9 +62,8 @@ void kl_cat_restrict_dead_letters(struct kl_catalog *c, const struct kl_topic *t
     }
 }
 
-void kl_catalog__add_legacy(
-    struct kl_topic_legacy *legacy, const struct kl_topic_source *s, const struct kl_table *table) {
-    enum kl_audience audience = kl_table_audience(table);
+void kl_catalog__add_legacy(const struct kl_cat *cat, struct kl_topic_legacy *legacy, const struct kl_topic_source *s) {
+    enum kl_audience audience = kl_table_audience(cat, kl_cat_table_by_id(cat, s->table_id));
     if (s->payload != KL_PAYLOAD_KEY) {
         legacy->rows = KL_MAX(legacy->rows, audience);
     } else if (audience != KL_AUDIENCE_ALL) {
@@ -66,13 +73,14 @@ void kl_catalog__add_legacy(
 }
 
 void kl_catalog__retire_sources(struct kl_catalog *c, const struct kl_table *table) {
-    for (size_t i = 0; kl_table_audience(table) != KL_AUDIENCE_ALL && i < kl_catalog__base(c)->n_topics; i++) {
+    bool is_restricted = kl_table_audience(kl_catalog__base(c), table) != KL_AUDIENCE_ALL;
+    for (size_t i = 0; is_restricted && i < kl_catalog__base(c)->n_topics; i++) {
         const struct kl_topic *t = kl_catalog__base(c)->topics[i];
         struct kl_topic_legacy legacy = t->legacy;
         bool is_source = false;
         for (size_t k = 0; k < t->n_sources; k++) {
             if (t->sources[k].table_id == table->id) {
-                kl_catalog__add_legacy(&legacy, &t->sources[k], table);
+                kl_catalog__add_legacy(kl_catalog__base(c), &legacy, &t->sources[k]);
                 is_source = true;
             }
         }

@@ -8,8 +8,8 @@
 
 #include "catalog/catalog.h"
 
-/* Returns the accounts that may read all rows of a table even without its grants. Accepts NULL. */
-enum kl_audience kl_table_audience(const struct kl_table *t);
+/* Returns the accounts that may read all rows of a table even without its grants. Accepts a NULL `t`. */
+enum kl_audience kl_table_audience(const struct kl_cat *cat, const struct kl_table *t);
 /* Returns the narrowest audience in t->legacy. */
 static inline enum kl_audience kl_topic_legacy_audience(const struct kl_topic *t) {
     enum kl_audience of_sources = KL_MAX(t->legacy.rows, t->legacy.keys);
@@ -24,8 +24,7 @@ void kl_cat_restrict_dead_letters(struct kl_catalog *c, const struct kl_topic *t
 
 /* ---- for the catalog itself ---- */
 /* Adds the audience of a source that is being removed to *legacy. */
-void kl_catalog__add_legacy(
-    struct kl_topic_legacy *legacy, const struct kl_topic_source *s, const struct kl_table *table);
+void kl_catalog__add_legacy(const struct kl_cat *cat, struct kl_topic_legacy *legacy, const struct kl_topic_source *s);
 /* Records the audience of a table that is being dropped in the topics that have it as a source. */
 void kl_catalog__retire_sources(struct kl_catalog *c, const struct kl_table *table);
 /* Records the audience of a topic in its dead-letter topic, before the link between them ends. */

@@ -11,14 +11,16 @@
 
 /* ---- current sources ---- */
 
+/* Every consumer has the privileges of service_role, even if it acts only for some users. */
+static const struct kl_session service_role = {.role = KL_ROLE_SERVICE, .acts_for_all = true};
+
 static struct kl_session session_of(struct kl__consumer by) {
     return (struct kl_session){.role = KL_ROLE_SERVICE,
         .acts_for_all = kl_user_acts_for_all(&(struct kl_user){.role = by.role, .acts_for = by.acts_for})};
 }
 
 static bool is_restricted(const struct kl_session *consumer, const struct kl_cat *cat, const struct kl_table *t) {
-    return kl_auth_role_for_table(consumer, t) != consumer->role ||
-           (kl_table_is_shared(t) && !kl_auth_has_select(consumer, cat, t));
+    return kl_auth_role_for_table(consumer, t) != consumer->role || !kl_auth_has_select(&service_role, cat, t);
 }
 
 /* Returns false if kl_sql_need_force_choice cannot fail. It does not search the policies, so it is cheap. */
@@ -113,7 +115,7 @@ enum kl_rc kl__topic_check_sources(
     const struct kl_table *t;
     enum kl_rc rc = find_upstream_policy_source(e, cat, topic, &consumer, &t, err);
     if (t != NULL && kl_auth_role_for_table(&consumer, t) == consumer.role) {
-        rc = kl_auth_need_select(&consumer, cat, t, err);
+        rc = kl_auth_need_select(&service_role, cat, t, err);
         if (rc == KL_OK) {
             rc = kl_sql_need_force_choice(cat, &consumer, t, err);
         }
@@ -166,7 +168,7 @@ static enum kl_audience orphan_audience(const struct kl__audience *a, const stru
             return a->topic->legacy.rows;
         }
     }
-    return KL_MAX(a->topic->legacy.rows, kl_table_audience(written));
+    return KL_MAX(a->topic->legacy.rows, kl_table_audience(a->cat, written));
 }
 
 enum kl_rc kl__audience_check(

@@ -32,6 +32,11 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     await eventually(() =>
       root.ok("CREATE SHARED TABLE news (id SERIAL PRIMARY KEY, n INT) WITH (ACCESS_LEVEL = 'PUBLIC')"),
     );
+    await root.all('CREATE TOPIC public.jobs; CREATE TOPIC public.dead; CREATE SHARED TABLE public.closed (id INT)');
+    for (const [name, source] of Object.entries({ open_hook: 'TOPIC public.jobs', hook: 'TABLE public.closed' })) {
+      await root.ok(`CREATE CONNECTOR public.${name} FROM ${source} TO WEBHOOK 'https://a.invalid'
+        WITH (paused = true, dead_letter = 'default.dead')`);
+    }
     zero.binary = serverBinary;
     await zero.restart();
     [one] = await addGroup(cluster, 1, { env: { ...preload('slow_sync.c'), KL_BLOCK_SYNC: blocker } });
@@ -103,6 +108,19 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     wire.close();
   });
 
+  test('keeps a connector attached to dead letters that would open up without it', async () => {
+    await root.fail("ALTER CONNECTOR public.hook SET (dead_letter = '')", undefined, NEEDS_UPGRADE);
+    await root.fail('DROP CONNECTOR public.hook', undefined, NEEDS_UPGRADE);
+    await root.ok('DROP CONNECTOR public.open_hook');
+  });
+
+  test('lets UPTO cover a polled batch, which that format cannot confirm', async () => {
+    await root.all("PUBLISH TO public.jobs VALUE 'x'");
+    assert.equal((await one.root().rows("CONSUME FROM public.jobs GROUP 'g' FROM EARLIEST LIMIT 1")).length, 1);
+    await root.ok("ACK public.jobs GROUP 'g' UPTO OFFSET 1000");
+    assert.equal(Number(await root.value("SELECT sum(lag) FROM system.topic_groups WHERE group_id = 'g'")), 0);
+  });
+
   test('writes backups in that format', async () => {
     assert.equal(JSON.parse(readFileSync(`${backups}/old/backup.json`, 'utf8')).format, 27);
     await assertCompletes(root, `VERIFY BACKUP FROM '${backups}/old'`);
@@ -116,6 +134,7 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
   test('accepts the rejected statements after CLUSTER UPGRADE', async () => {
     assert.match(await root.message('CLUSTER UPGRADE'), /upgraded from format 27 to 28/);
     await assertCompletes(root, restores[0]);
+    await root.ok('DROP CONNECTOR public.hook');
     for (const sql of statements) {
       await root.all(sql);
     }

@@ -65,3 +65,24 @@ test('the forced policies of a dropped table still apply after a restart', async
     assert.deepEqual(await read(root, topic), ['secret']);
   }
 });
+
+for (const [ns, payload, privilege] of [
+  ['no_select', 'full', 'SELECT ON no_select.diary'],
+  ['no_usage', 'key', 'USAGE ON SCHEMA no_usage'],
+]) {
+  test(`REVOKE ${privilege} closes the messages of a USER table, also after DROP TABLE`, async () => {
+    const topic = `app.${ns}`;
+    await root.all(`CREATE NAMESPACE ${ns}; CREATE USER TABLE ${ns}.diary (id TEXT PRIMARY KEY); CREATE TOPIC ${topic};
+      ALTER TOPIC ${topic} ADD SOURCE ${ns}.diary ON INSERT WITH (payload = '${payload}')`);
+    await (await server.createUser(`acme-${ns}`)).ok(`INSERT INTO ${ns}.diary VALUES ('secret')`);
+    assert.deepEqual([await read(acme, topic), await read(free, topic)], [['secret'], ['secret']]);
+    await root.ok(`REVOKE ${privilege} FROM service_role`);
+    for (const account of [acme, free]) {
+      await account.fail(consumeAll(topic), 'PERMISSION_DENIED', /privilege is required/);
+    }
+    await root.ok(`DROP TABLE ${ns}.diary`);
+    await assertDenied(acme, topic);
+    await assertDenied(free, topic);
+    assert.deepEqual(await read(root, topic), ['secret']);
+  });
+}
