@@ -100,9 +100,14 @@ static enum kl_rc check_history(struct kl__run *r, const struct kl_plan *p, stru
 
 /* ---- ENCRYPTED values ---- */
 
-/* Returns true for an ENCRYPTED column that `name` selects. An empty name selects all of them. */
+/* Returns true for an ENCRYPTED column that `name` selects. An empty name selects all of them, and so does a primary
+ * key column, because each value is bound to the names in its row's key. */
 static bool is_selected(const struct kl_table *t, size_t col, struct kl_slice name) {
-    return t->cols[col].type.id == KL_T_ENCRYPTED && (name.len == 0 || kl_table_col(t, name) == (int)col);
+    if (t->cols[col].type.id != KL_T_ENCRYPTED || name.len == 0) {
+        return t->cols[col].type.id == KL_T_ENCRYPTED;
+    }
+    const int named = kl_table_col(t, name);
+    return named == (int)col || (named >= 0 && t->cols[named].pk_pos > 0);
 }
 
 bool kl__ddl_renames_encrypted(const struct kl_plan *p) {

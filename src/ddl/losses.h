@@ -17,9 +17,11 @@ bool kl__ddl_may_lose_data(const struct kl_plan *p);
  * this Raft group to ALTER TABLE's own scan, which also sees uncommitted and concurrent writes. */
 enum kl_rc kl__ddl_check_losses(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
 
-/* Returns true if the statement renames an ENCRYPTED column, or a table that has one, without FORCE. Any thread. */
+/* Returns true if the statement renames an ENCRYPTED column, or a table that has one, or a primary key column of such a
+ * table, without FORCE. Any thread. */
 bool kl__ddl_renames_encrypted(const struct kl_plan *p);
-/* Fails if a row has a value in the ENCRYPTED column `column`, or in any such column if that name is empty. */
+/* Fails if a row has a value in the ENCRYPTED column `column`, or in any such column if that name is empty or
+ * belongs to the primary key. */
 enum kl_rc kl__ddl_reject_encrypted_row(const struct kl_table *t, struct kl_slice column, const struct kl_row_view *row,
     struct kl_arena *arena, struct kl_err *err);
 
