@@ -10,6 +10,9 @@
  * number of tokens that can be issued in one refresh lifetime. Expired sessions are purged when another one is revoked,
  * at most once a minute. Used tokens are purged through the due list (expiry.h).
  *
+ * A guest's refresh token does not expire, but its revocation has the ordinary lifetime too. Revoking the session also
+ * increments the account's token_epoch, which rejects the token permanently and, unlike this list, is in backups.
+ *
  * A refresh token is single-use. It may be presented again within a minute, as by a second browser tab, and then yields
  * the same new tokens. After that, it is accepted until a newer token of its session has been used, because the
  * response may have been lost. The new tokens then have the same ids, but later times. Any other reuse means that the
@@ -187,15 +190,60 @@ static void purge_expired(struct kl_tokens *t, struct kl_batch *b) {
     pthread_mutex_unlock(&t->lock);
 }
 
-void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims) {
-    /* The session may have tokens that were issued just now, so keep the entry for a full refresh lifetime. */
-    int64_t lifetime_s = KL_MAX(t->refresh_s, t->user_refresh_s);
-    struct record rec = {.format = FORMAT_ENDED, .expires_s = KL_MAX(claims->expires_s, now_s() + lifetime_s)};
-    const struct kl_grant grant = kl_grant_of(claims);
-    struct kl_login login;
-    if (kl_login_get(t->store, claims->subject, &grant, &login, NULL) == KL_OK) { /* the lifetime may have shrunk */
-        rec.expires_s = KL_MAX(rec.expires_s, login.expires_us / KL_US_PER_SEC);
+static bool is_unlimited_token(const struct kl_token_claims *claims) {
+    return claims->kind == KL_TOKEN_REFRESH && claims->expires_s - claims->issued_s >= KL_AUTH__UNLIMITED_S;
+}
+
+/* Returns KL_E_EXISTS for any session other than that of the grant in ctx. */
+static enum kl_rc find_other_session(void *ctx, const struct kl_login *l) {
+    const struct kl_grant *g = ctx;
+    return memcmp(l->grant.session, g->session, sizeof(g->session)) == 0 ? KL_OK : KL_E_EXISTS;
+}
+
+/* Makes the account reject a session's unlimited tokens after their revocation has expired, by incrementing a guest's
+ * token_epoch in the batch. Returns false if that would end another session, or if the account cannot be read. */
+static bool end_unlimited_tokens(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user, struct kl_grant grant) {
+    struct kl_user u;
+    struct kl_err ignored = {0};
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc = kl_user_get_in_batch(b, user, &arena, &u, &ignored);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND;
     }
+    if (u.auth_type != KL_AUTH_ANONYMOUS || grant.epoch < u.token_epoch) {
+        return true; /* kl_refresh_use applies the ordinary lifetime, or the tokens are already invalid */
+    }
+    if (kl_login_each(t, user, find_other_session, &grant, &ignored) != KL_OK) {
+        return false;
+    }
+    u.token_epoch++;
+    kl_user_put(b, &u);
+    return true;
+}
+
+void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims) {
+    const int64_t now = now_s();
+    struct kl_login login;
+    struct kl_grant grant = kl_grant_of(claims);
+    const bool is_token =
+        claims->id[0] != '\0'; /* otherwise the caller has copied the claims from a session's record */
+    int64_t session_end_s = is_token ? 0 : claims->expires_s;
+    if (kl_login_get(t->store, claims->subject, &grant, &login, NULL) == KL_OK) { /* the lifetime may have shrunk */
+        session_end_s = KL_MAX(session_end_s, login.expires_us / KL_US_PER_SEC);
+        grant = login.grant;
+    }
+
+    int64_t token_end_s = is_token ? claims->expires_s : 0;
+    const bool is_unlimited = is_unlimited_token(claims) || session_end_s - now > KL_AUTH__UNLIMITED_S / 2;
+    if (is_unlimited && end_unlimited_tokens(t, b, claims->subject, grant)) {
+        session_end_s = 0;
+        token_end_s = is_unlimited_token(claims) ? 0 : token_end_s;
+    }
+
+    /* The session may have tokens that were issued just now, so keep the entry for a full refresh lifetime. */
+    const int64_t lifetime_s = KL_MAX(t->refresh_s, t->user_refresh_s), end_s = KL_MAX(session_end_s, token_end_s);
+    const struct record rec = {.format = FORMAT_ENDED, .expires_s = KL_MAX(end_s, now + lifetime_s)};
 
     /* kl_tokens_verify and kl_tokens_issue give every token an id of 32 hex digits. */
     KL_ASSERT(is_token_id(kl_slice_str(claims->session)));
@@ -215,7 +263,7 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
 
     /* An unlimited token has the ordinary lifetime once its guest has signed up. It would otherwise outlive the records
      * that revoke or supersede it. */
-    const bool is_unlimited = claims->expires_s - claims->issued_s >= KL_AUTH__UNLIMITED_S;
+    const bool is_unlimited = is_unlimited_token(claims);
     if (is_unlimited && is_expired(claims->issued_s + kl_auth__refresh_s(t, claims->subject, claims->role), now)) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the session has expired; log in again");
     }

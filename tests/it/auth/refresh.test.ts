@@ -103,3 +103,28 @@ test("a guest's session does not expire, unless it ends or the guest signs up", 
   assert.deepEqual(statuses, [200, 401, 401, 401]);
   assert.ok(!(await server.root().rows(idle)).flat().includes(away.user.id));
 });
+
+test("the revocation of a guest's session expires, but the session stays ended", {
+  singleGroup: 'clock jump',
+}, async (t) => {
+  const server = await Server.start(options);
+  t.after(() => server.stop());
+  const guest = () => authOk(server, 'anonymous', {});
+  const logout = (token: string) => authOk(server, 'logout', {}, { authorization: `Bearer ${token}` });
+  const [away, gone, killed, copied] = [await guest(), await guest(), await guest(), await guest()];
+  await logout(gone.access_token);
+  const id = await server.root().value(`SELECT session_id FROM system.sessions WHERE user_id = '${killed.user.id}'`);
+  await server.root().ok(`KILL SESSION '${id}'`);
+  const newest = await refresh(server, await refresh(server, copied));
+  advance();
+  assert.equal((await refresh(server, copied)).status, 401);
+
+  advance(8 * 24);
+  await logout((await guest()).access_token); // purges the expired revocations
+  await server.restart();
+  const statuses = [];
+  for (const session of [away, gone, killed, newest]) {
+    statuses.push((await refresh(server, session)).status);
+  }
+  assert.deepEqual(statuses, [200, 401, 401, 401]);
+});
