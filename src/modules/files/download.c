@@ -37,6 +37,7 @@ struct search {
 static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
     KL_TRY(kl_auth_need_select(&s->session, s->cat, s->table, err));
     KL_TRY(kl_sql_need_force_choice(s->cat, &s->session, s->table, err));
+    KL_TRY(kl_sql_need_user_choice(s->cat, &s->session, s->table, err));
     return kl_auth_has_policy_filter(&s->session, s->table)
                ? KL_OK
                : kl_auth_may_read(kl_auth_role_for_table(&s->session, s->table), s->table, err);

@@ -308,6 +308,7 @@ enum kl_rc kl_sql__readable_table(
     if (ctx->users != KL_USERS_OWN && kl_table_has_owners(*ret)) {
         KL_TRY(cover_all_users(ctx, ret, err));
     } else {
+        KL_TRY(kl_sql_need_user_choice(ctx->cat, ctx->session, *ret, err));
         KL_TRY(kl_auth_need_privilege(ctx->session, *ret, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err));
     }
     if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_has_policy_filter(ctx->session, *ret)) {

@@ -24,6 +24,7 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
     }
     KL_TRY(kl_agent_need_namespace(b->ctx->session, kl_slice_str(t->ns), err));
     KL_TRY(kl_sql_need_force_choice(b->ctx->cat, b->ctx->session, t, err));
+    KL_TRY(b->ctx->users == KL_USERS_OWN ? kl_sql_need_user_choice(b->ctx->cat, b->ctx->session, t, err) : KL_OK);
     if (kl_auth_has_policy_filter(b->ctx->session, t)) {
         return KL_OK;
     }

@@ -14,6 +14,7 @@ static enum kl_rc bind_rules(
     struct kl_plan *p = b->plan;
     KL_TRY(kl_auth_need_select(s, b->ctx->cat, t, err));
     KL_TRY(kl_sql_need_force_choice(b->ctx->cat, s, t, err));
+    KL_TRY(kl_sql_need_user_choice(b->ctx->cat, s, t, err));
     if (!kl_auth_has_policy_filter(s, t)) {
         KL_TRY(kl_auth_may_read(kl_auth_role_for_table(s, t), t, err));
     }

@@ -213,6 +213,9 @@ static enum kl_rc bind_for_each_user(const struct kl_sql_ctx *ctx, const struct 
     PgQuery__ParseResult *tree, struct kl_plan *plan, struct kl_err *err) {
     struct kl_sql_ctx one_user = *ctx;
     struct kl_insert_owner *owners;
+    struct kl_session caller = *ctx->session;
+    caller.cause = KL_CAUSE_ALL_USERS; /* for kl_sql_need_user_choice */
+    one_user.session = &caller;
     one_user.users = KL_USERS_OWN;
     KL_TRY(kl_sql__remove_user_column(&one_user, in, tree, plan, &owners, err));
     KL_TRY(kl_sql__bind_statement(&one_user, in, tree->stmts[0]->stmt, plan, err));

@@ -95,6 +95,29 @@ test('a policy on a custom setting stops a service account that consumes the row
   assert.equal((await backend.rows(consume)).length, 1);
 });
 
+test('a policy on a custom setting stops a service account in its own partition of a USER table', async () => {
+  await root.all(`CREATE USER TABLE c.memos (id INT PRIMARY KEY, tenant TEXT);
+    CREATE TOPIC c.memo_log; ALTER TOPIC c.memo_log ADD SOURCE c.memos ON INSERT WITH (payload = 'full')`);
+  await root.ok('ALTER USER backend ALL USERS WRITE');
+  await backend.ok("INSERT INTO c.memos VALUES (1, 'acme')");
+  await ann.ok("INSERT INTO c.memos VALUES (2, 'globex')");
+  await root.ok("CREATE POLICY tenant ON c.memos AS RESTRICTIVE USING (tenant = current_setting('app.tenant', true))");
+
+  assert.deepEqual(await backend.rows("EXECUTE AS USER 'ann' (SELECT id FROM c.memos)"), []);
+  assert.equal((await backend.rows('EXECUTE AS ALL USERS (SELECT id FROM c.memos)')).length, 2);
+  assert.equal((await backend.rows("CONSUME FROM c.memo_log GROUP 'workers' FROM EARLIEST")).length, 2);
+  await backend.ok("EXECUTE AS ALL USERS (INSERT INTO c.memos (_user, id) VALUES ('ann', 4))");
+  for (const sql of ["UPDATE c.memos SET tenant = 'none' WHERE id > 0", 'DELETE FROM c.memos WHERE id > 0']) {
+    await backend.ok(`EXECUTE AS ALL USERS (${sql})`);
+    await backend.fail(sql, DENIED, /custom setting/);
+  }
+  assert.deepEqual(await backend.rows('EXECUTE AS ALL USERS (SELECT id FROM c.memos)'), []);
+  for (const sql of ['SELECT id FROM c.memos', "INSERT INTO c.memos VALUES (3, 'acme')", 'TRUNCATE c.memos']) {
+    const error = await backend.fail(sql, DENIED, /custom setting/);
+    assert.match(String(error.hint), /EXECUTE AS USER.*SHARED table with FORCE/);
+  }
+});
+
 test('a bound account has the access of its users to a SHARED table', async () => {
   await root.all(`CREATE TABLE c.plans (id SERIAL PRIMARY KEY, user_id TEXT);
     INSERT INTO c.plans (user_id) VALUES ('ann'), ('gus');

@@ -154,21 +154,42 @@ static const struct kl_policy *find_reader(const struct kl_cat *cat, const struc
     return found;
 }
 
+/* Returns true for a service account that bypasses policies by default. FORCE would have no effect on an API key or a
+ * SECURITY DEFINER function. */
+static bool is_backend(const struct kl_session *s) {
+    return s->role == KL_ROLE_SERVICE && s->acts_for_all && !s->in_definer && !kl_user_is_api_key(s->user);
+}
+
+static void fail_bypass(const struct kl_table *t, const struct kl_policy *p, struct kl_err *err) {
+    kl_fail(err, KL_E_PERMISSION_DENIED,
+        "permission denied for table %s: policy \"%s\" depends on a custom setting, but a service account would bypass "
+        "it",
+        t->qualified.ptr, p->name);
+}
+
 enum kl_rc kl_sql_need_force_choice(
     const struct kl_cat *cat, const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
-    /* FORCE would have no effect on an API key or a SECURITY DEFINER function, and a USER table cannot have it. */
-    bool force_would_apply = s->role == KL_ROLE_SERVICE && s->acts_for_all && !s->in_definer &&
-                             !kl_user_is_api_key(s->user) && kl_table_is_shared(t) && kl_table_has_row_security(t);
+    bool force_would_apply = is_backend(s) && kl_table_is_shared(t) && kl_table_has_row_security(t);
     bool has_chosen = t->options.force_row_security || t->options.declines_force;
     const struct kl_policy *p = force_would_apply && !has_chosen ? find_reader(cat, t) : NULL;
     if (p == NULL) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_PERMISSION_DENIED,
-        "permission denied for table %s: policy \"%s\" depends on a custom setting, but a service account would bypass "
-        "it",
-        t->qualified.ptr, p->name);
+    fail_bypass(t, p, err);
     kl_err_hint(err, "Run ALTER TABLE %s FORCE ROW LEVEL SECURITY to apply its policies, or NO FORCE to bypass them.",
         t->qualified.ptr);
+    return KL_E_PERMISSION_DENIED;
+}
+
+enum kl_rc kl_sql_need_user_choice(
+    const struct kl_cat *cat, const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
+    bool would_bypass =
+        t->type == KL_TABLE_USER && t->n_policies > 0 && is_backend(s) && !kl_cause_is_for_all_users(s->cause);
+    const struct kl_policy *p = would_bypass ? find_reader(cat, t) : NULL;
+    if (p == NULL) {
+        return KL_OK;
+    }
+    fail_bypass(t, p, err);
+    kl_err_hint(err, "Choose a user with EXECUTE AS USER, or use a SHARED table with FORCE ROW LEVEL SECURITY.");
     return KL_E_PERMISSION_DENIED;
 }
