@@ -36,8 +36,7 @@ static void draw_progress(struct export *x) {
 static void warn_about_content(struct export *x, const json_t *row) {
     for (size_t i = 0; !x->has_warned_about_content && i < x->pages.columns.n; i++) {
         const struct kl_copy_column *c = &x->pages.columns.all[i];
-        bool is_accepted = c->type.id == KL_T_FILE && x->options->without_files;
-        if (kl_type_is_reference(c->type.id) && !is_accepted && !json_is_null(json_array_get(row, i))) {
+        if (kl_type_is_reference(c->type.id) && !x->options->without_files && !json_is_null(json_array_get(row, i))) {
             fprintf(stderr, "%sWarning: the export omits the content of files and documents, as in column \"%s\".\n",
                 isatty(STDERR_FILENO) ? "\r\x1b[K" : "", c->name);
             x->has_warned_about_content = true;
@@ -45,13 +44,17 @@ static void warn_about_content(struct export *x, const json_t *row) {
     }
 }
 
-/* Fails if a row of an administrator's export references a stored file, unless an option accepts its omission. */
+/* Fails if a row of an administrator's export references a stored file or a document, unless an option accepts its
+ * omission. */
 static enum kl_rc reject_files(const struct export *x, const json_t *row, struct kl_err *err) {
     for (size_t i = 0; x->is_admin && !x->options->without_files && i < x->pages.columns.n; i++) {
         const struct kl_copy_column *c = &x->pages.columns.all[i];
-        if (kl_copy__is_stored_file(json_array_get(row, i), c->type)) {
-            kl_fail(err, KL_E_EXEC, "the export would omit the stored files of column \"%s\"", c->name);
-            kl_err_hint(err, "Use BACKUP DATABASE to include them, or add %s to export only their references.",
+        bool is_document = c->type.id == KL_T_DOCUMENT && !json_is_null(json_array_get(row, i));
+        if (is_document || kl_copy__is_stored_file(json_array_get(row, i), c->type)) {
+            kl_fail(err, KL_E_EXEC, "the export would omit the %s of column \"%s\"",
+                is_document ? "documents" : "stored files", c->name);
+            kl_err_hint(err, "Use %s to include them, or add %s to export only their references.",
+                is_document ? "kalam dump" : "BACKUP DATABASE",
                 x->options->is_command ? "WITHOUT_FILES" : "--without-files");
             return KL_E_EXEC;
         }

@@ -156,9 +156,12 @@ test('the functions of extensions load, whichever schema qualifies them', { skip
   assert.deepEqual(rows, [['0']]);
 });
 
-test('a dump for PostgreSQL fails if it would omit documents', async () => {
+test('an export and a dump for PostgreSQL fail if they would omit documents', async () => {
   const kalam = (...args: string[]) => run(cliBinary, '-p', String(server.port), ...args);
-  const commands = [['dump', '--postgres', 'wiki']];
+  const commands = [
+    ['dump', '--postgres', 'wiki'],
+    ['export', 'wiki.pages', 'pages.csv', '--all-users'],
+  ];
   await server.root().all('CREATE USER TABLE wiki.pages (id INT PRIMARY KEY, body DOCUMENT)');
   const writer = await server.createUser('writer');
   await writer.ok('INSERT INTO wiki.pages VALUES (1, NULL)');
