@@ -98,6 +98,13 @@ static enum kl_rc open_rows(struct export *x, struct kl_err *err) {
     return kl_copy__open_table(p, err);
 }
 
+/* Returns false if the server rejects the query over all users, as it does for a view over a USER table. */
+static bool accepts_all_users(struct kl_cli *cli, struct kl_slice query) {
+    __attribute__((cleanup(kl_reply_deinit))) struct kl_reply reply = {0};
+    kl_autofree char *sql = kl_xprintf("EXECUTE AS ALL USERS (EXPLAIN %.*s\n)", KL_FMT(query));
+    return kl_copy__query(cli, NULL, NULL, kl_slice_str(sql), &reply, NULL) != KL_OK || !reply.failed;
+}
+
 /* Fails if an administrator's export omits the rows of other users, and no option says whose rows are meant. */
 static enum kl_rc reject_other_users(const struct export *x, struct kl_err *err) {
     const struct kl_copy_pages *p = &x->pages;
@@ -107,13 +114,23 @@ static enum kl_rc reject_other_users(const struct export *x, struct kl_err *err)
     const struct kl_slice where = p->where.len > 0 ? p->where : KL_S("TRUE");
     kl_autofree char *table = NULL;
     kl_autofree char *all = kl_xprintf("SELECT * FROM %.*s WHERE (%.*s\n)", KL_FMT(p->table), KL_FMT(where));
-    KL_TRY(kl_copy__find_other_users(p->cli, p->query.len > 0 ? p->query : kl_slice_str(all), &table, err));
+    const struct kl_slice query = p->query.len > 0 ? p->query : kl_slice_str(all);
+    KL_TRY(kl_copy__find_other_users(p->cli, query, &table, err));
     if (table == NULL) {
         return KL_OK;
     }
     kl_fail(err, KL_E_EXEC, "the export would omit the rows that other users have in USER table %s", table);
-    kl_err_hint(err, "Add %s for the rows of all users, or %s for those of one user, who may be you.",
-        x->options->is_command ? "ALL_USERS" : "--all-users", x->options->is_command ? "USER 'name'" : "--as NAME");
+    const char *all_users = x->options->is_command ? "ALL_USERS" : "--all-users";
+    const char *one_user = x->options->is_command ? "USER 'name'" : "--as NAME";
+    if (accepts_all_users(p->cli, query)) {
+        kl_err_hint(
+            err, "Add %s for the rows of all users, or %s for those of one user, who may be you.", all_users, one_user);
+    } else {
+        kl_err_hint(err,
+            "%s requires a query that reads the tables directly and joins them on _user. For the rows of "
+            "one user, who may be you, add %s.",
+            all_users, one_user);
+    }
     return KL_E_EXEC;
 }
 

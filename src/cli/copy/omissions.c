@@ -13,7 +13,7 @@ static const json_t *rows_of(const struct kl_reply *reply) {
 /* Runs a statement, and treats an error from the server as KL_E_EXEC. */
 static enum kl_rc query(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err) {
     KL_TRY(kl_copy__query(cli, NULL, NULL, sql, ret, err));
-    return ret->failed ? kl_fail(err, KL_E_EXEC, "%s", ret->message) : KL_OK;
+    return ret->failed ? kl_copy__fail(ret, err) : KL_OK;
 }
 
 /* Sets *ret to true if any user has a row in the table that satisfies the condition. */
@@ -32,7 +32,7 @@ enum kl_rc kl_copy__is_admin(struct kl_cli *cli, bool *ret, struct kl_err *err) 
     KL_TRY(kl_cli__query(cli, KL_S("SELECT 1 FROM system.users LIMIT 0"), &reply, err));
     *ret = !reply.failed;
     bool is_denied = reply.sqlstate != NULL && strcmp(reply.sqlstate, "42501") == 0;
-    return !reply.failed || is_denied ? KL_OK : kl_fail(err, KL_E_EXEC, "%s", reply.message);
+    return !reply.failed || is_denied ? KL_OK : kl_copy__fail(&reply, err);
 }
 
 static bool is_name_char(char c) { return isalnum((unsigned char)c) || c == '_'; }

@@ -66,7 +66,7 @@ static bool is_too_large(const struct kl_reply *reply) {
 }
 
 static enum kl_rc page_error(struct kl_copy_pages *p, struct kl_err *err) {
-    kl_fail(err, KL_E_EXEC, "%s", p->page.message);
+    kl_copy__fail(&p->page, err);
     if (p->keys.n == 0 && is_too_large(&p->page)) {
         kl_err_hint(err, "This limit does not apply when exporting a table, even with a filter such as \"chat.messages "
                          "WHERE id > 5\".");

@@ -86,6 +86,14 @@ enum kl_rc kl_copy__query(struct kl_cli *cli, struct kl_cli_snapshot *snapshot, 
     return rc;
 }
 
+enum kl_rc kl_copy__fail(const struct kl_reply *reply, struct kl_err *err) {
+    kl_fail(err, KL_E_EXEC, "%s", reply->message);
+    if (reply->hint != NULL) {
+        kl_err_hint(err, "%s", reply->hint);
+    }
+    return KL_E_EXEC;
+}
+
 static bool has_flag(const json_t *column, const char *flag) {
     size_t i;
     json_t *item;
@@ -120,7 +128,7 @@ enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_
     *ret_found = !reply.failed;
     bool is_undefined_table = reply.sqlstate != NULL && strcmp(reply.sqlstate, "42P01") == 0;
     if (reply.failed && !is_undefined_table) {
-        rc = kl_fail(err, KL_E_EXEC, "%s", reply.message);
+        rc = kl_copy__fail(&reply, err);
     }
     kl_copy__add_schema(to, json_object_get(json_array_get(reply.results, 0), "schema"));
     kl_reply_deinit(&reply);

@@ -119,14 +119,14 @@ test('an export warns about a JSON null, which would not load', async () => {
   await server.stop();
 });
 
-test('an export warns that it omits the content of documents, and fails for files', async (t) => {
+test('an export fails if it would omit the content of documents or files', async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   await server.root().all(`CREATE TABLE t (id INT PRIMARY KEY, d DOCUMENT, f FILE);
     INSERT INTO t VALUES (1, '${2n ** 62n}'), (2, NULL)`);
   await uploadOk(server.root(), "INSERT INTO t (id, f) VALUES (3, FILE('f'))", { f: 'text' });
-  assert.match(run(server, 'export', 't', 't.parquet', '--without-files').stderr, /omits the content .* column "d"/);
-  assert.match(run(server, 'export', 'SELECT d FROM t', 't.json').stderr, /omits the content .* column "d"/);
+  assert.equal(run(server, 'export', 't', 't.parquet', '--without-files').stderr, '');
+  assert.throws(() => run(server, 'export', 'SELECT d FROM t', 't.json'), /documents of column "d".*--without-files/s);
   assert.throws(
     () => run(server, 'export', 'SELECT f FROM t', 't.csv'),
     /stored files of column "f".*--without-files/s,
@@ -146,6 +146,10 @@ test("an administrator's commands fail if they would omit or delete the rows of 
   for (const source of ['app.notes', 'app.ids', 'app.notes WHERE id = 1', 'SELECT (SELECT max(id) FROM app.notes)']) {
     assert.throws(() => exported(source), /other users have in USER table app.notes\n.*--all-users.*--as/, source);
   }
+  assert.throws(() => exported('app.notes'), /HINT: Add --all-users/);
+  assert.throws(() => exported('app.ids'), /HINT: --all-users requires a query that reads the tables directly/);
+  assert.throws(() => exported('app.ids', '--all-users'), /HINT: Query the table directly/);
+  assert.throws(() => exported('SELECT a.id FROM app.notes a, app.notes2 b', '--all-users'), /HINT: .*_user/);
   assert.equal(exported('app.notes2'), 'id 3 ');
   assert.equal(exported('app.notes', '--as', 'root'), 'id 1 ');
   assert.equal(exported('app.notes', '--all-users'), 'id,_user 1,ann 2,ann 1,root ');
