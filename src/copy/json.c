@@ -196,7 +196,10 @@ static const char *parse_members(
         }
         add_cells(r);
         if (convert_value(r, r->names->all[at].type, value, &r->cells[at], &err) != KL_OK) {
-            snprintf(r->reason, sizeof(r->reason), "%.60s: %.180s", r->names->all[at].name, err.msg);
+            kl_autofree char *text = kl_xprintf(
+                "%.60s: %.180s%s%s", r->names->all[at].name, err.msg, err.hint[0] != '\0' ? ". " : "", err.hint);
+            snprintf(
+                r->reason, sizeof(r->reason), "%.*s", KL_FMT(kl_utf8_cut(kl_slice_str(text), sizeof(r->reason) - 1)));
             *ret_state = err.state;
             return r->reason;
         }

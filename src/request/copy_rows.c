@@ -217,7 +217,8 @@ static enum kl_rc add_row(
             return KL_E_TYPE;
         }
         t->skips_left--;
-        kl__skipped_rows_add(&b->parse_errors, t->row, row->line, kl_err_sqlstate(&reason, KL_E_TYPE), reason.msg);
+        kl_autofree char *text = kl_xprintf("%s%s%s", reason.msg, reason.hint[0] != '\0' ? ". " : "", reason.hint);
+        kl__skipped_rows_add(&b->parse_errors, t->row, row->line, kl_err_sqlstate(&reason, KL_E_TYPE), text);
         return KL_OK;
     }
     KL_GROW(b->positions, b->cap, b->rows->n + 1);

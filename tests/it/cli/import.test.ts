@@ -246,6 +246,12 @@ describe('invalid rows', () => {
     mustImport(fixed, 'f.strict');
     assert.equal(await root().value('SELECT count(*) FROM f.strict'), '2505');
   });
+  test("are reported with the server's hint", async () => {
+    await root().all('CREATE TABLE f.rates (rate DECIMAL(50, 30))');
+    const { err } = kalam(['import', write('rates.csv', 'rate\n0.123456789012345678901234\n'), 'f.rates']);
+    assert.match(err, /can store only 18 fractional digits\. Use round/);
+  });
+
   test('an unterminated quote rejects only its own line', async () => {
     await root().all('CREATE TABLE f.quote (id INT, body TEXT)');
     const r = kalam(['import', write('quote.csv', 'id,body\n1,a\n2,"b\n3,c\n'), 'f.quote']);
@@ -447,7 +453,11 @@ describe('export', () => {
     const lines = '{"at": 1799162400000}\n{"at": 1799162400000000, "list": [1799162400000]}\n';
     const { status, out, err } = kalam(['import', write('millis.jsonl', lines), 'f.early']);
     assert.equal(status, 1);
-    assert.equal((out + err).match(/too small for a timestamp/g)?.length, 2, out + err);
+    assert.equal(
+      (out + err).match(/too small for a timestamp.*\. Send the time as an ISO 8601/g)?.length,
+      2,
+      out + err,
+    );
   });
 
   for (const format of ['csv', 'tsv', 'json', 'jsonl', 'parquet', 'text']) {
