@@ -36,8 +36,13 @@ static enum kl_rc authorize(struct kl__run *r, struct kl__stmt *s, enum kl_all_u
     kl__audit_post(r->engine, &denial);
     kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied: \"%.*s\" may not %s the rows of all users",
         KL_FMT(session->user), kl_all_users_name(needed));
-    kl_err_hint(err, "An administrator can allow this for a service account with ALTER USER ... ALL USERS %s.",
-        needed == KL_ALL_USERS_READ ? "READ" : "WRITE");
+    const struct kl_connection *c = session->connection;
+    if (c != NULL && kl_settings_all_users(c->settings) && !kl_slice_eq(session->user, session->actor)) {
+        kl_err_hint(err, "The session acts as a user while kalam.users is 'all'. Run RESET kalam.users.");
+    } else {
+        kl_err_hint(err, "An administrator can allow this for a service account with ALTER USER ... ALL USERS %s.",
+            needed == KL_ALL_USERS_READ ? "READ" : "WRITE");
+    }
     return KL_E_PERMISSION_DENIED;
 }
 

@@ -10,12 +10,14 @@
 
 /* Rejects a parameter that SET cannot change without a connection. */
 static enum kl_rc reject_parameter(struct kl_parser *p, struct kl_slice name, int at) {
-    enum kl_rc rc = kl_fail_at(
-        p->err, KL_E_UNSUPPORTED, at, "SET %.*s is not available in this version", KL_FMT(kl_slice_head(name, 60)));
+    const bool is_identity = kl_setting_chooses_user(name) || kl_slice_starts_with(name, KL_S("request.jwt"));
+    enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "SET %.*s %s", KL_FMT(kl_slice_head(name, 60)),
+        kl_setting_chooses_user(name) ? "requires a PostgreSQL protocol connection"
+                                      : "is not available in this version");
     if (kl_slice_eq_str(name, "search_path")) {
         kl_err_hint(p->err, "Run USE namespace to choose where unqualified names are resolved.");
-    } else if (kl_setting_chooses_user(name) || kl_slice_starts_with(name, KL_S("request.jwt"))) {
-        kl_err_hint(p->err, "Use EXECUTE AS USER 'alice' (SELECT ..) to run a statement with that user's privileges.");
+    } else if (is_identity) {
+        kl_err_hint(p->err, "Use EXECUTE AS USER 'alice' (SELECT ..) to run a statement on behalf of a user.");
     } else {
         kl_err_hint(p->err, "Only statement_timeout and lock_timeout can be set.");
     }

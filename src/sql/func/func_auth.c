@@ -167,7 +167,11 @@ static enum kl_rc set_config(
             return kl_fail(err, KL_E_UNSUPPORTED, "set_config() cannot change the role in this statement");
         }
         KL_TRY(is_role ? KL_OK : kl_format_require(KL_FORMAT_0_3, "kalam.as_user", err));
-        KL_TRY(is_role && kl_slice_eq_str(value, "none") ? KL_OK : request->check_role(request, value, err));
+        enum kl_rc rc = is_role && kl_slice_eq_str(value, "none") ? KL_OK : request->check_role(request, value, err);
+        if (rc == KL_E_NOT_FOUND && kl_settings_creates_users(settings)) {
+            kl_err_hint(err, "set_config() does not create users. Use SET %s.", is_role ? "ROLE" : "kalam.as_user");
+        }
+        KL_TRY(rc);
     }
 
     if (is_stored_code && kl_setting_is_path(name)) {

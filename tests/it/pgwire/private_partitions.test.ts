@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
-import { copyData, copyDone, Wire } from '../lib/wire.js';
+import { copyData, copyDone, Wire, type WireError } from '../lib/wire.js';
 
 let server: Server;
 const connect = (user: string, options = '') =>
@@ -160,5 +160,12 @@ test('with kalam.create_users, USER tables require a chosen user', { singleGroup
   await wire.rows("SET kalam.as_user = 'gus'; SELECT memorize(); RESET kalam.as_user");
   assert.equal(await wire.value("EXECUTE AS USER 'gus' (SELECT id FROM memos)"), '7');
   assert.deepEqual(await wire.rows("SET kalam.users = 'all'; SELECT _user, id FROM memos"), [['gus', '7']]);
+
+  const failsWithHint = (sql: string, hint: RegExp) =>
+    assert.rejects(wire.rows(sql), (e: WireError) => hint.test(e.fields.H), sql);
+  await failsWithHint("SELECT set_config('kalam.as_user', 'newcomer', false)", /Use SET kalam\.as_user/);
+  await wire.rows("SET kalam.as_user = 'gus'");
+  await failsWithHint('SELECT * FROM memos', /RESET kalam\.users/);
+  assert.equal(await wire.value('RESET kalam.users; SELECT id FROM memos'), '7');
   wire.close();
 });

@@ -36,6 +36,12 @@ before(async () => {
 });
 after(() => server.stop());
 
+test('SET kalam.as_user over HTTP names the protocol that supports it', async () => {
+  const error = await server.root().fail("SET kalam.as_user = 'ann'");
+  assert.match(error.message, /requires a PostgreSQL protocol connection/);
+  assert.match(error.hint ?? '', /EXECUTE AS USER .* on behalf of a user/);
+});
+
 for (const [sql, hint] of mistakes) {
   test(`the error has a helpful hint: ${sql}`, async () => {
     const error = await server.root().fail(sql);
