@@ -50,6 +50,8 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
     const { kept } = await erase(root, ann);
     assert.deepEqual(kept.map((k) => `${k.table} ${k.rows}`).sort(), ['undeclared.messages 1', 'undeclared.votes 2']);
     assert.match(kept[0].reason, /OWNER_COLUMN/);
+    const problems = await root.rows("SELECT * FROM system.problems WHERE subject = 'undeclared.votes'");
+    assert.match(String(problems), /Declare a missing OWNER_COLUMN/);
     assert.equal(await root.value('SELECT count(*)::INT FROM undeclared.votes'), 2);
 
     await root.all(`ALTER TABLE undeclared.messages SET (OWNER_COLUMN = 'sender');
