@@ -4,6 +4,7 @@
  * The server lists the steps and prints the definitions (system/pg_catalog/dump.c). This file adds the data, and
  * reports everything that the script lacks on standard error. */
 #include "cli/dump.h"
+#include "auth/auth.h"
 #include "base/json.h"
 #include "cli/documents.h"
 
@@ -225,6 +226,24 @@ static bool is_omitted(const struct kl_dump *d, const json_t *step) {
     return strcmp(kl_dump__text(&d->steps, step, "phase"), "omitted") == 0;
 }
 
+/* Warns about each account whose stored email address CREATE USER would reject. */
+static void warn_about_emails(const struct kl_dump *d) {
+    size_t i;
+    json_t *user;
+    KL_DUMP_EACH_ROW(&d->users, i, user) {
+        const struct kl_slice id = kl_slice_str(kl_dump__text(&d->users, user, "user_id"));
+        const struct kl_slice email = kl_slice_str(kl_dump__text(&d->users, user, "email"));
+        if (email.len > 0 && !kl_slice_eq_str(id, "root") && kl_email_check(email, NULL) != KL_OK) {
+            kl_auto_buf name = {0};
+            kl_text_to_sql(id, &name);
+            fprintf(stderr,
+                "Warning: the script will stop at the invalid email address of user %.*s. Correct it with "
+                "ALTER USER %.*s SET EMAIL 'name@example.org', and dump again.\n",
+                KL_FMT(kl_buf_view(&name)), KL_FMT(kl_buf_view(&name)));
+        }
+    }
+}
+
 /* Writes the whole dump as a script for `kalam -f`. */
 static enum kl_rc put_script(struct kl_dump *d, struct kl_err *err) {
     kl_buf_printf(&d->out, "-- kalam dump%s%s: restore with \"kalam -f FILE\" on an empty server\n",
@@ -248,6 +267,7 @@ static enum kl_rc put_script(struct kl_dump *d, struct kl_err *err) {
     kl_buf_slice(&d->out, kl_buf_view(&d->drops));
     d->out.failed |= d->drops.failed;
 
+    warn_about_emails(d);
     if (d->has_root_rows) {
         fputs("Warning: root's rows in USER tables go to the account that loads the dump. Load it as root, or as an "
               "account that it does not contain.\n",
@@ -467,7 +487,7 @@ static enum kl_rc take_snapshots(struct kl_dump *d, struct kl_err *err) {
     }
 
     KL_TRY(kl_dump__query(d->cli,
-        "SELECT user_id, group_id::INT AS group_id, user_id = CURRENT_USER AS is_caller, " IS_READABLE
+        "SELECT user_id, email, group_id::INT AS group_id, user_id = CURRENT_USER AS is_caller, " IS_READABLE
         " AS is_readable "
         "FROM system.users LEFT JOIN system.shards USING (shard_id) WHERE deleted_at IS NULL ORDER BY user_id",
         &d->users, err));

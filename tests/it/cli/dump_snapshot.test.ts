@@ -75,11 +75,14 @@ test('dumps and exports have the right total during transfers', async (t) => {
 let nAdmins = 0;
 
 // Runs `kalam dump -o` through a proxy, which calls `change` before each attempt reads the table d.a.
-async function dumpDuring(server: Server, change: (attempt: number) => unknown) {
+// `rewrite` can edit the responses, but must preserve their length.
+async function dumpDuring(server: Server, change: (attempt: number) => unknown, rewrite = (text: string) => text) {
   let attempts = 0;
   const proxy = createServer({ noDelay: true }, (client) => {
     const upstream = connect({ port: server.port, host: '127.0.0.1', noDelay: true });
-    upstream.pipe(client).on('close', () => upstream.destroy());
+    upstream.on('data', (chunk) => client.write(rewrite(chunk.toString('latin1')), 'latin1'));
+    upstream.on('end', () => client.end());
+    client.on('close', () => upstream.destroy());
     client.on('data', async (chunk) => {
       if (/SELECT \* FROM \W+d\W+a\W+ LIMIT 0/.test(String(chunk))) await change(++attempts);
       upstream.write(chunk);
@@ -95,6 +98,18 @@ async function dumpDuring(server: Server, change: (attempt: number) => unknown) 
   proxy.close();
   return { status, attempts, errors: errors.join(''), script: () => readFileSync(path, 'utf8') };
 }
+
+test('a dump warns about stored email addresses that CREATE USER rejects', async (t) => {
+  const server = await Server.start({ config });
+  t.after(() => server.stop());
+  await server.root().all("CREATE USER 'ann' EMAIL 'ann@example.org'; CREATE USER 'bob' EMAIL 'bob@example.org'");
+  // Only version 0.2.0 can store such an address, so the proxy substitutes it.
+  const withSpace = (text: string) => text.replaceAll('ann@example.org', 'ann@example.de ');
+  const { status, errors } = await dumpDuring(server, () => {}, withSpace);
+  assert.equal(status, 0, errors);
+  assert.match(errors, /Warning: .*invalid email address of user 'ann'.*ALTER USER 'ann' SET EMAIL/);
+  assert.doesNotMatch(errors, /bob/);
+});
 
 test('a dump has the documents and the users of its snapshot', async (t) => {
   const server = await Server.start({ config });
