@@ -113,15 +113,11 @@ static struct setting setting_of(struct kl_slice text) {
     return s;
 }
 
-static bool chooses_user(struct kl_slice setting) {
-    return kl_slice_ieq_str(setting, "role") || kl_slice_ieq_str(setting, "kalam.as_user");
-}
-
 size_t kl_migrate__count_settings(const struct kl_migration *m) {
     size_t n = 0;
     for (; n < m->n_steps; n++) {
         const struct kl_slice text = m->steps[n].text, name = setting_of(text).name;
-        if (!accept_word(text, &(size_t){0}, "set") || name.len == 0 || chooses_user(name)) {
+        if (!accept_word(text, &(size_t){0}, "set") || name.len == 0 || kl_setting_chooses_user(name)) {
             break;
         }
     }
@@ -166,7 +162,7 @@ static bool check_local_settings(struct kl_cli *cli, const struct kl_migration *
                 }
                 locals[k].has_ended |= ends;
                 if (kl_slice_ieq(s.name, locals[k].name) ||
-                    (kl_slice_ieq_str(s.name, "all") && !chooses_user(locals[k].name))) {
+                    (kl_slice_ieq_str(s.name, "all") && !kl_setting_chooses_user(locals[k].name))) {
                     locals[k] = locals[--n];
                 }
             }
