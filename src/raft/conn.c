@@ -75,7 +75,7 @@ static void put_append_frame(struct kl__conn *c) {
         kl_buf_deinit(&a->head);
     } else {
         kl__frame_head(&c->out, KL__FRAME_PART, sizeof(int64_t) + n);
-        kl_buf_le64(&c->out, (uint64_t)kl__now_ms());
+        kl_buf_le64(&c->out, (uint64_t)c->stamp);
     }
     put_entry_bytes(c, a, n);
     if (a->left == 0) {
@@ -188,9 +188,11 @@ void kl__conn_frame(struct kl__conn *c, uint8_t type, struct kl_slice body) {
 }
 
 /* While other AppendEntries messages are queued, one without entries is redundant, and one that does not start at a
- * later index than the last queued message is a retransmission. Both are dropped. */
+ * later index than the last queued message is a retransmission. Both are dropped, and the next part carries their
+ * stamp, so that the follower confirms reads while it receives a large entry. */
 void kl__conn_append(struct kl__conn *c, const struct kl__message *m) {
     const struct raft_append_entries *ae = &m->raft.append_entries;
+    c->stamp = m->stamp;
     size_t bytes = 0;
     for (unsigned i = 0; i < ae->n_entries; i++) {
         bytes += m->entries[i]->bytes.len;

@@ -38,6 +38,7 @@ struct kl__conn {
     size_t out_at;
     struct append *appends, **appends_end; /* queue of AppendEntries messages to send */
     size_t n_appends, append_bytes;
+    int64_t stamp; /* of the latest AppendEntries message, even if it was dropped */
 };
 
 /* Creates a connection for an accepted socket, and takes ownership of `fd`. Returns NULL, after closing the socket, if

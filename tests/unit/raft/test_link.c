@@ -181,6 +181,7 @@ struct member {
     _Atomic unsigned votes, appends, beats; /* numbers of vote requests, appends and heartbeats received */
     _Atomic unsigned appends_at_vote; /* number of appends that had been received when the last vote request arrived */
     _Atomic uint64_t last_index;      /* index of the last entry received */
+    _Atomic int64_t beat_stamp;       /* stamp of the last heartbeat received */
     struct kl__entry *expected;       /* if not NULL, the entry that the next append must contain */
     _Atomic bool stuck;
     sem_t unstick;
@@ -193,12 +194,14 @@ static enum kl_rc on_hello(void *ctx, const struct kl__hello *peer, struct kl_er
 
 static void on_connected(void *ctx, const struct kl__hello *peer) {}
 
+/* Counts the messages that a member receives, and checks the entry that it expects. */
 static void on_message(void *ctx, const struct kl__message *msg) {
     struct member *m = ctx;
     if (msg->raft.type == RAFT_REQUEST_VOTE) {
         m->appends_at_vote = m->appends;
         m->votes++;
     } else if (msg->raft.append_entries.n_entries == 0) {
+        m->beat_stamp = msg->stamp;
         m->beats++;
     } else {
         if (m->expected) {
@@ -329,10 +332,15 @@ static void nodes_connect_and_reconnect_after_a_restart(void **state) {
     stop(&b);
 }
 
-/* Sends the entry that the peer expects, followed by a vote request. */
+#define BEAT_STAMP 42
+
+/* Sends the entry that the peer expects, followed by a heartbeat and a vote request. */
 static void send_large_and_vote(struct member *m, void *arg) {
     struct member *to = arg;
+    struct kl__message beat = {.stamp = BEAT_STAMP, .raft = {.type = RAFT_APPEND_ENTRIES, .server_id = to->self.id}};
+    beat.raft.append_entries = (struct raft_append_entries){.version = 1, .term = 1};
     send_entry(m->links, to, to->expected);
+    kl__links_send(m->links, &beat);
     send_vote(m, to);
 }
 
@@ -349,6 +357,7 @@ static void large_entries_do_not_delay_votes_or_heartbeats(void **state) {
     assert_int_equal(b.votes, 1);
     assert_int_equal(b.appends_at_vote, 0);
     assert_true(b.beats >= 100);
+    assert_int_equal(b.beat_stamp, BEAT_STAMP);
     kl__entry_unref(b.expected);
     b.expected = make_entry(2, 1, 100);
     on_loop(&a, send_large_and_vote, &b);
