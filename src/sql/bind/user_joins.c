@@ -1,8 +1,9 @@
 /* A key identifies a row only within one user's rows, so a join over all users needs `_user`; see user_joins.h.
  *
  * A relation is *owned* if each of its rows stems from one user. A condition that reads a `_user` *links* the relations
- * that it reads, and one that reads a single relation links it with all others that have such a condition. The owned
- * relations of each query, and the outer ones that it reads, must be linked, directly or through other relations.
+ * that it reads. One that reads a single relation, and names one user or says IS NOT NULL, links it with all others
+ * that have such a condition. The owned relations of each query, and the outer ones that it reads, must be linked,
+ * directly or through other relations.
  *
  * A derived table that combines the rows of different users is a *summary*. It counts as owned only if it is compared
  * with a key. */
@@ -102,11 +103,25 @@ static bool is_summary(const struct check *c, const struct kl_query_block *q) {
     return kinds_of_list(c, by->keys, by->n_keys) == 0;
 }
 
+/* Returns true if a condition on one relation selects a single user, or deliberately all users. */
+static bool is_one_or_all(const struct kl_expr *e) {
+    if (e->kind == KL_EXPR_KIND_IS) {
+        return e->op == KL_EXPR_IS_NOT_NULL;
+    }
+    const bool is_equality = e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ;
+    return is_equality || (e->kind == KL_EXPR_KIND_IN && !e->negate && e->n_args == 2);
+}
+
 static void link_conditions(struct check *c, struct kl_conditions conditions) {
     for (size_t i = 0; i < conditions.n; i++) {
         const kl_relation_set reads = conditions.list[i].reads;
-        if (reads != 0 && (kinds_of(c, conditions.list[i].expr) & READS_USER)) {
-            link_all(c, reads, (reads & (reads - 1)) == 0 ? CONSTANTS : first_of(reads));
+        if (reads == 0 || !(kinds_of(c, conditions.list[i].expr) & READS_USER)) {
+            continue;
+        }
+        if ((reads & (reads - 1)) != 0) {
+            link_all(c, reads, first_of(reads));
+        } else if (is_one_or_all(conditions.list[i].expr)) {
+            link_all(c, reads, CONSTANTS);
         }
     }
 }
