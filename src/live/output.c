@@ -156,7 +156,7 @@ void kl_live_client_failure(struct kl_live_client *c, struct kl_slice id, const 
     struct kl_msg_live_error error = {
         .group = {.value = err->argument, .present = err->rc == KL_E_WRONG_GROUP}, .retryable = is_retryable(err)};
     if (is_unavailable(err)) {
-        /* The cause can last, and the SDK of 0.1.0 backs off only after this code. The SQLSTATE names the cause. */
+        /* The cause can last, and clients back off after this code. The SQLSTATE names the cause. */
         code = "CLUSTER_UNAVAILABLE";
         error.sqlstate = kl_slice_str(kl_err_sqlstate(err, err->rc));
     }

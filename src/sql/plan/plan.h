@@ -608,8 +608,8 @@ struct kl_sql_ctx {
     struct kl_cat *cat;
     const struct kl_session *session;
     const struct kl_table *view; /* the innermost view whose query is being bound, or NULL */
-    /* Set for a client's own statement over HTTP or a WebSocket: `*` includes the system columns, UPDATE and DELETE
-     * need WHERE, and the count of a write omits unchanged rows. Never set for stored code or a migration. */
+    /* Set for a client's own statement over HTTP or a WebSocket: `*` includes the system columns, and UPDATE and DELETE
+     * need WHERE. Never set for stored code or a migration. */
     bool http_options;
     enum kl_executor executor; /* NATIVE accelerates no query, and DUCKDB every query that it can */
     bool forbids_source_query; /* rejects DML that needs a query to supply its rows, such as UPDATE with a subquery */
