@@ -43,7 +43,7 @@ debug: ## build without optimization, then load the test server into gdb; accept
 	@scripts/build.sh debug test-server kalam
 	@exec gdb -q -x scripts/gdb.txt --args build/debug/tests/kalamdb-server --data $(DATA) --listen $(LISTEN)
 
-check: ## run the static checks: formatting, code rules, types, layering, prose and clang-tidy
+check: ## run the static checks: formatting, code rules, types, layering, prose and linters
 	@scripts/setup.sh test check
 	@scripts/build.sh release kalamdb-server kalam libkalamdb
 	@node_modules/.bin/tsx scripts/check.ts
@@ -54,8 +54,8 @@ test: ## build, then run the checks and the tests; ONLY='it/backup sql/' selects
 	@[ $(PRESET) = release ] || scripts/build.sh $(PRESET)
 	@scripts/test.sh $(ONLY)
 
-test-long: ## run the long tests that are most overdue; accepts MINUTES=20, ONLY=clients and LIST=1
-qualify: ## run the tests that a release needs, resuming from tests/results.txt; accepts ONLY and LIST=1
+test-long: ## run the long tests; MINUTES=20 rotates through them; accepts ONLY=clients and LIST=1
+qualify: ## run the tests that a release needs, resuming an earlier run of this commit; accepts ONLY and LIST=1
 test-long qualify:
 	@scripts/setup.sh test check
 	@scripts/build.sh release $(if $(LIST),help >/dev/null)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # test-arm64.sh [ARGUMENT...]: cross-compiles the server for arm64, and runs tests under QEMU's user-mode emulation. The
-# arguments are those of scripts/test.sh. By default, the unit and SQL tests run, without the tier "slow".
+# arguments are those of scripts/test.sh. By default, the unit and SQL tests of `make test` run.
 #
 # QEMU keeps the host's stronger memory order, so a missing barrier cannot fail here.
 set -euo pipefail

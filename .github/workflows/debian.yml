@@ -38,7 +38,7 @@ jobs:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make procps
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the checks compare with the main branch
+          fetch-depth: 0 # some tests build earlier commits
           persist-credentials: false
       - run: git config --system --add safe.directory "$PWD"
       - run: mount -o remount,exec /dev/shm # Docker forbids execution there, and the tests would use the disk

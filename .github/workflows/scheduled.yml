@@ -11,7 +11,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The stage `cluster` of `make test-long` is omitted, because it needs more disk space than a runner has.
+        # The jobs `cluster/` of `make test-long` are omitted, because they need more disk space than a runner has.
         command:
           - SANITIZERS=asan SHARE=1/1 make test-sanitize
           - SANITIZERS=tsan SHARE=1/1 make test-sanitize

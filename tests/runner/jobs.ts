@@ -1,8 +1,9 @@
 // Finds the jobs of a test run. A job is one process: a unit test file, an SQL file, a TypeScript test file or a check.
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
-import { basename, join } from 'node:path';
+import { join } from 'node:path';
 import { bundlePath, compile } from './compile.js';
+import { type Header, readHeader } from './header.js';
 
 export const DURATIONS = 'tests/runner/durations.json';
 const UNKNOWN_SECONDS = 10; // The assumed duration of a job that has not been recorded.
@@ -14,7 +15,7 @@ export interface Counts {
   skipped: number;
 }
 
-export interface Job {
+export interface Job extends Header {
   /** The job's name, such as `it/backup/basics`. The arguments of scripts/test.sh select jobs by this name. */
   name: string;
   command: string[];
@@ -24,16 +25,12 @@ export interface Job {
   source?: string;
   /** True if no other job may run concurrently. */
   alone?: boolean;
-  /** True if the job measures time, so that other programs must not load the machine either. Implies `alone`. */
-  needsQuiet?: boolean;
-  needsRoot?: boolean;
-  /** True if the whole job has the tier `slow`. */
-  slow?: boolean;
-  /** True if none of the job's tests can run while shards move. */
-  singleGroup?: boolean;
   /** Extracts the number of tests from the job's output. */
   count(output: string): Counts;
 }
+
+/** At the usual scale, a test checks no durations, so it can share the machine. */
+export const UNTIMED = { alone: false, needsQuiet: false };
 
 // Most programs finish too soon to benefit from V8's optimizing compiler, so its thresholds are raised tenfold.
 const NODE = ['node', '--invocation-count-for-turbofan=30000', '--invocation-count-for-osr=5000'];
@@ -79,16 +76,17 @@ interface CtestEntry {
   properties?: { name: string; value: string[] }[];
 }
 
-// Returns the jobs that CMake registers: the unit tests, the fuzz corpora and the simulator.
+// Returns the jobs that CMake registers: the unit tests, the fuzz corpora and the simulator. A job that has no file of
+// its own declares its list with a label.
 function nativeJobs(build: string): Job[] {
   const listing = execFileSync('ctest', ['--test-dir', build, '--show-only=json-v1'], { encoding: 'utf8' });
   const { tests } = JSON.parse(listing) as { tests: CtestEntry[] };
-  return tests.map(({ name, command = ['not-built'], properties = [] }) => ({
-    name,
-    command,
-    slow: properties.some((property) => property.name === 'LABELS' && property.value.includes('slow')),
-    count: countCmocka,
-  }));
+  return tests.map(({ name, command = ['not-built'], properties = [] }) => {
+    const [kind, directory, stem] = name.split('/');
+    const isLong = properties.some((property) => property.name === 'LABELS' && property.value.includes('test-long'));
+    const header = kind === 'unit' ? readHeader(`tests/unit/${directory}/test_${stem}.c`) : { isLong };
+    return { ...header, name, command, count: countCmocka };
+  });
 }
 
 function sqlJobs(bundles: string): Job[] {
@@ -100,85 +98,66 @@ function sqlJobs(bundles: string): Job[] {
     command: [...NODE, program, argument],
     count: countSummaryLine,
   });
-  const files = filesIn('tests/sql', /\.(slt|test)$/);
-  return [job('runner', '--self-test'), ...files.map((file) => job(file.replace(/\.\w+$/, ''), `tests/sql/${file}`))];
-}
-
-// Returns the options that a file's header declares for all its tests. They are in a comment, so that the runner can
-// omit the job without running its setup.
-function fileOptions(source: string, text: string): Pick<Job, 'slow' | 'singleGroup'> {
-  const options = /^\/\/ Options: (.*)/m.exec(text)?.[1] ?? '{ }';
-  if (!/^\{ ((tier: 'slow'|singleGroup: '[a-z ]+'),? )*\}$/.test(options)) {
-    throw new Error(`${source}: a file accepts only the options tier: 'slow' and singleGroup, but has ${options}`);
-  }
-  return { slow: options.includes('tier:'), singleGroup: options.includes('singleGroup:') };
+  const files = filesIn('tests/sql', /\.(slt|test)$/).map((file) => ({
+    ...readHeader(`tests/sql/${file}`),
+    ...job(file.replace(/\.\w+$/, ''), `tests/sql/${file}`),
+  }));
+  return [job('runner', '--self-test'), ...files];
 }
 
 function nodeJobs(bundles: string, suite: string, directory: string, long: boolean): Job[] {
   return filesIn(directory, /\.test\.tsx?$/).map((file) => {
     const source = join(directory, file);
-    const text = readFileSync(source, 'utf8');
-    const needsQuiet = long && /^\/\/ Runs alone/m.test(text);
+    const header = readHeader(source);
+    const needsQuiet = long && header.needsQuiet;
     return {
+      ...header,
       name: `${suite}/${file.replace(/\.test\.tsx?$/, '')}`,
       source,
       command: [...NODE, '--enable-source-maps', '--test-reporter=spec', bundlePath(bundles, source)],
-      alone: needsQuiet || basename(directory) === 'long',
+      alone: needsQuiet || suite === 'long',
       needsQuiet,
-      needsRoot: /^\/\/ Needs root/m.test(text),
-      ...fileOptions(source, text),
       count: countNodeTests,
     };
   });
 }
 
+/** Returns `job` under another name, to run in the configuration that `command` selects. */
+function variant(job: Job, name: string, command: string[]): Job {
+  return { ...job, name, command, repeats: job.name, alsoIn: undefined };
+}
+
 /** Returns jobs such as `sharded/joins`, which repeat the SQL tests with two Raft groups. */
-function shardedJobs(bundles: string): Job[] {
-  return sqlJobs(bundles)
-    .filter((job) => job.command.at(-1)!.endsWith('.slt'))
+function shardedJobs(jobs: Job[]): Job[] {
+  return jobs
+    .filter(({ command }) => command.at(-1)!.endsWith('.slt'))
+    .map((job) => variant(job, job.name.replace('sql/', 'sharded/'), job.command.toSpliced(-1, 0, '--groups')));
+}
+
+/** Returns jobs such as `encrypted/backup/verify`, which repeat a file with a master key. */
+function encryptedJobs(jobs: Job[]): Job[] {
+  return jobs
+    .filter(({ alsoIn }) => alsoIn?.['test: encrypted'] ?? alsoIn?.['test-long: encrypted'])
     .map((job) => ({
-      ...job,
-      name: job.name.replace('sql/', 'sharded/'),
-      repeats: job.name,
-      command: [...job.command.slice(0, -1), '--groups', ...job.command.slice(-1)],
+      ...variant(job, job.name.replace(/^(it\/)?/, 'encrypted/'), ['env', 'KL_IT_ENCRYPT=1', ...job.command]),
+      isLong: !job.alsoIn?.['test: encrypted'],
     }));
 }
 
-/** Returns jobs such as `encrypted/backup/verify`, which repeat the crash and backup tests with a master key. */
-function encryptedJobs(bundles: string, long: boolean): Job[] {
-  const repeated = long
-    ? /\/(backup\/|durability\/(basics|sql|full_disk)|cluster\/(backups|checkpoint|disks|recover)|\w+\/crash)/
-    : /\/(backup\/(user_data|verify)|durability\/(basics|full_disk)|live\/crash)/;
-  return nodeJobs(bundles, 'encrypted', 'tests/it', long)
-    .filter((job) => repeated.test(job.name))
-    .filter((job) => !/^encrypted\/backup\/(lost_machine|finding|copies)$/.test(job.name)) // they choose the encryption
-    .map((job) => ({
-      ...job,
-      repeats: job.name.replace('encrypted/', 'it/'),
-      slow: job.name !== 'encrypted/backup/verify',
-      command: ['env', 'KL_IT_ENCRYPT=1', ...job.command],
-    }));
-}
-
-const FEATURES =
+const FEATURE_DIRECTORIES =
   'agents archive auth files history live pgwire policies query schema search streams topics transactions users';
-const EXAMPLES = 'assistant chat chat_restarts dashboard templates yjs';
 
-/** Matches the names of the feature tests, which the long run repeats in other configurations. */
-export const FEATURE_TESTS = new RegExp(
-  `^(it/(${FEATURES.replaceAll(' ', '|')})/|sdk/(${EXAMPLES.replaceAll(' ', '|')})$)`,
-);
+/** Returns whether a job is a feature test, which the long lists repeat while shards move and as on many cores. */
+export const isFeatureTest = ({ name, alsoIn }: Job) =>
+  alsoIn?.['test-long and qualify: features'] !== undefined ||
+  FEATURE_DIRECTORIES.split(' ').some((directory) => name.startsWith(`it/${directory}/`));
 
 /** Returns jobs such as `moving/live/basics`, which repeat the feature tests on two groups whose shards keep moving. */
-function movingJobs(bundles: string): Job[] {
-  return [...nodeJobs(bundles, 'it', 'tests/it', false), ...nodeJobs(bundles, 'sdk', 'sdk/test', false)]
-    .filter((job) => FEATURE_TESTS.test(job.name) && !job.singleGroup)
-    .map((job) => ({
-      ...job,
-      name: job.name.replace(/^(it\/)?/, 'moving/'),
-      repeats: job.name,
-      command: ['env', '-u', 'KL_IT_SCALE', '-u', 'KL_IT_SEED', 'KL_IT_GROUPS=2', ...job.command],
-    }));
+function movingJobs(jobs: Job[]): Job[] {
+  const env = ['env', '-u', 'KL_IT_SCALE', '-u', 'KL_IT_SEED', 'KL_IT_GROUPS=2'];
+  return jobs
+    .filter((job) => isFeatureTest(job) && !job.singleGroup)
+    .map((job) => ({ ...variant(job, job.name.replace(/^(it\/)?/, 'moving/'), [...env, ...job.command]), ...UNTIMED }));
 }
 
 /** Returns the jobs, with `long` including those that exist only in the long run. */
@@ -186,14 +165,13 @@ export function findJobs(build: string, long: boolean): Job[] {
   const bundles = join(build, BUNDLES);
   const suites = { it: 'tests/it', sdk: 'sdk/test', ui: 'ui/test' };
   const longSuites = long ? { long: 'tests/long', clients: 'tests/clients' } : {};
-  return [
+  const files = [
     { name: 'check', command: ['node_modules/.bin/tsx', 'scripts/check.ts'], count: countSummaryLine },
     ...nativeJobs(build),
     ...sqlJobs(bundles),
-    ...(long ? [...shardedJobs(bundles), ...movingJobs(bundles)] : []),
-    ...encryptedJobs(bundles, long),
     ...Object.entries({ ...suites, ...longSuites }).flatMap(([suite, path]) => nodeJobs(bundles, suite, path, long)),
   ];
+  return [...files, ...encryptedJobs(files), ...(long ? [...shardedJobs(files), ...movingJobs(files)] : [])];
 }
 
 /** Returns the jobs whose names begin with one of the regular expressions, or all. Exits if one matches no job. */

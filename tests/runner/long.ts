@@ -1,29 +1,28 @@
 // Implements `make test-long` and `make qualify`. scripts/test-long.sh starts it, and tests/README.md describes its use.
-import { tmpdir } from 'node:os';
+import { availableParallelism, tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { findJobs, matching, prepareJobs } from './jobs.js';
-import { isDirty, RECORD, readRecord } from './record.js';
+import { longJobs, qualifyingJobs } from './lists.js';
 import { Report } from './report.js';
 import {
-  dueJobs,
-  estimateTotalSeconds,
+  currentCommit,
+  inRotation,
   type LongJob,
-  owedJobs,
+  RESULTS,
+  readResults,
   runRecorded,
   unqualifiedJobs,
   withMeasuredSeconds,
-} from './schedule.js';
-import { longJobs, qualifyingJobs } from './stages.js';
+} from './results.js';
 
 const USAGE = `usage: scripts/test-long.sh [OPTION...] [PATTERN...]
 
-Runs the jobs that make test omits, and writes their results to ${RECORD}. Failed jobs run first, then those that
-the next release owes a pass, and then those that passed least recently. A pattern is a regular expression for the
-beginning of a name, such as the stage clients.
+Runs the list of make test-long, and writes the results to ${RESULTS}. Failed jobs run first, and then
+those that have waited longest. A pattern is a regular expression for the beginning of a name, such as clients.
 
   --minutes N      start no job that would probably end after N minutes
-  --qualify        run the jobs that qualify a release, except those whose results still apply
+  --qualify        run the list of make qualify, except the jobs that have passed on this commit
   --list           print the jobs and their estimated durations, and run nothing`;
 
 const { values: options, positionals: patterns } = parseArgs({
@@ -43,12 +42,15 @@ function exitWith(message: string): never {
 
 /** Prints a heading, and one line for each job. Prints nothing if there is no job. */
 function printJobs(heading: string, jobs: LongJob[]): void {
-  const runs = readRecord();
+  const runs = readResults();
+  const setups = [...new Set(jobs.flatMap(({ setup }) => setup ?? []))].map(({ seconds }) => seconds);
+  const shares = jobs.map((job) => job.seconds / (job.alone ? 1 : availableParallelism()));
+  const total = [...setups, ...shares].reduce((a, b) => a + b, 0);
   if (jobs.length > 0) {
-    console.log(`${heading}: ${jobs.length} jobs, about ${Math.ceil(estimateTotalSeconds(jobs) / 60)} minutes`);
+    console.log(`${heading}: ${jobs.length} jobs, about ${Math.ceil(total / 60)} minutes`);
   }
   for (const job of jobs) {
-    const run = runs.get(job.name);
+    const run = runs[job.name];
     const notes = [
       run === undefined ? 'never run' : `${run.result} on ${run.date.slice(0, 10)}`,
       job.needsQuiet && 'needs a quiet machine',
@@ -67,7 +69,7 @@ const limitSeconds = 60 * Number(options.minutes);
 if (!(limitSeconds > 0)) {
   exitWith(`the number of minutes must be positive, but is "${options.minutes}"`);
 }
-if (options.qualify && !options.list && isDirty()) {
+if (options.qualify && !options.list && currentCommit() === undefined) {
   exitWith('a result qualifies only committed code: commit or stash your changes first');
 }
 
@@ -76,13 +78,11 @@ for (const name of Object.keys(process.env).filter((key) => /^(KL_(?!IT_KEEP)|MA
   delete process.env[name];
 }
 const build = resolve('build/release');
-const found = findJobs(build, true);
-const runs = readRecord();
-const [long, qualifying] = [longJobs(found), qualifyingJobs(found)].map((all) => withMeasuredSeconds(all, runs));
-const selected = matching(options.qualify ? qualifying : long, patterns);
+const list = (options.qualify ? qualifyingJobs : longJobs)(findJobs(build, true));
+const selected = withMeasuredSeconds(matching(list, patterns));
 const isTooLong = (job: LongJob) => job.seconds + (job.setup?.seconds ?? 0) > limitSeconds;
 const short = selected.filter((job) => !isTooLong(job));
-const jobs = (options.qualify ? unqualifiedJobs : dueJobs)(short, runs);
+const jobs = (options.qualify ? unqualifiedJobs : inRotation)(short);
 
 const report = new Report(jobs.length);
 const settings = { logs: join(build, 'tests/logs'), scratch: tmpdir(), timeoutSeconds: 14_400 };
@@ -93,15 +93,13 @@ if (!options.list) {
 
 printJobs(`Too long for ${options.minutes} minutes`, selected.filter(isTooLong));
 if (options.qualify) {
-  const others = long.filter(({ name }) => !qualifying.some((job) => job.name === name));
-  printJobs('Other owed jobs without a pass since the previous release', owedJobs(others, runs));
-  const remaining = unqualifiedJobs(selected, readRecord());
+  const remaining = unqualifiedJobs(selected);
   const passed = selected.filter((job) => !remaining.includes(job));
   printJobs('Qualified', passed);
   printJobs('Not qualified yet', remaining);
   process.exitCode = options.list || remaining.length === 0 ? 0 : 1;
 } else if (options.list) {
-  printJobs('Due', jobs);
+  printJobs('In the order of the rotation', jobs);
 }
 if (!options.list) {
   report.summarize(settings.logs);

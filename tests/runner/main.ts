@@ -4,19 +4,19 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { DURATIONS, findJobs, type Job, matching, prepareJobs, usualSeconds } from './jobs.js';
+import { testJobs } from './lists.js';
 import { runAll, runJob } from './queue.js';
 import { Report } from './report.js';
-import { shorten } from './short.js';
 
 const SCRATCH_BYTES = 4 * 2 ** 30;
 
 const USAGE = `usage: scripts/test.sh [OPTION...] [PATTERN...]
 
 Runs the jobs whose names begin with one of the regular expressions, such as unit/sql or it/backup/basics$.
-Without a pattern, it runs the tests of make test.
+A pattern adds their tests that declare list: 'test-long'. Without a pattern, it runs the list of make test.
 
-  --short          leave out the tests of the tier "slow", which is the default without a pattern and --long
-  --long           add tests/long and tests/clients, use new seeds, and set KL_IT_SCALE to 10 unless it is set
+  --short          run only the tests of make test, even with a pattern
+  --long           run all tests, and tests/long and tests/clients, with new seeds and KL_IT_SCALE=10 by default
   --share I/N      run only every Nth job that needs a server, beginning with the Ith
   --jobs N         run N jobs at once, instead of adapting to the load
   --timeout N      kill a job after N seconds (600, or 14400 with --long)
@@ -60,7 +60,7 @@ if (options.help) {
 const build = resolve(process.env.KALAMDB_BUILD ?? 'build/release');
 const found = findJobs(build, options.long);
 const isShort = options.short || (patterns.length === 0 && !options.long);
-const jobs = selectJobs(isShort ? shorten(found) : found);
+const jobs = selectJobs(isShort ? testJobs(found) : found);
 if (options.list) {
   console.log(jobs.map(({ name }) => name).join('\n'));
   process.exit(0);

@@ -1,7 +1,8 @@
 // Decides the result of each job, and prints the progress and the summary of a run.
 import type { Job } from './jobs.js';
 import type { Outcome } from './queue.js';
-import type { Run } from './record.js';
+
+export type Result = 'passed' | 'failed' | 'skipped';
 
 const SHOWN_BYTES = 8000; // The number of bytes that are printed from the end of a failed job's output.
 const SUMMARY_LINES = 8;
@@ -25,7 +26,7 @@ export class Report {
    * Adds a job to the totals, prints its line, and returns its result. A job that exits with an error or runs no test
    * counts as at least one failure, and a job with a skipped test has not passed.
    */
-  add(job: Job, outcome: Outcome): Run['result'] {
+  add(job: Job, outcome: Outcome): Result {
     const { total } = this;
     const counts = job.count(outcome.output);
     let problem = outcome.error;

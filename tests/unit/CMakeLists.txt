@@ -31,5 +31,3 @@ kl_unit_program(unit base crypto http object_store types copy text messages kv r
 # These tests replace functions of the C library, which must not affect the other tests.
 kl_unit_program(unit-os os)
 kl_unit_program(unit-client client cli)
-
-set_tests_properties(unit/engine/index_cache unit/kv/bulk unit/kv/gaps unit/live/random PROPERTIES LABELS slow)

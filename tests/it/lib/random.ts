@@ -38,9 +38,9 @@ export function seeded(label: string, usual = 1): Random {
 
 /** Multiplies the amount of work. It is 1 in `make test` and 10 in `make test-long`. */
 export const scale = Number(process.env.KL_IT_SCALE ?? 1);
-/** True in `make test` without a pattern, which omits slow tests and takes smaller samples of generated ones. */
+/** True in `make test` without a pattern, which omits the other lists' tests and takes smaller samples of generated ones. */
 export const quick = process.env.KL_IT_QUICK === '1';
-/** Enables checks of durations, and the tests of the tier `long`. */
+/** Enables checks of durations, and the tests that declare `list: 'qualify'`. */
 export const long = scale >= 10 || process.env.KL_IT_LONG === '1';
 /** Enables the sizes that need hours and tens of gigabytes. */
 export const full = scale >= 100;

@@ -21,19 +21,23 @@ type SingleGroupReason =
   | 'earlier test'; // The test needs the state that another test with this option leaves.
 
 export interface Options extends node.TestOptions {
-  /** `make test` omits a slow test unless a pattern selects its job. A long test runs only in `make test-long`. */
-  tier?: 'slow' | 'long';
+  /** Moves the test from `make test` to `make test-long`. With 'qualify', `make qualify` runs it too. */
+  list?: 'test-long' | 'qualify';
   /** Omits the test from the jobs `moving/`. */
   singleGroup?: SingleGroupReason;
   /** In the jobs `moving/`, the shards stay in their current groups during the test. Not for suites. */
   pausesMoves?: boolean;
 }
 
-function belongsToRun({ tier, singleGroup }: Options): boolean {
+function belongsToRun(options: Options): boolean {
+  const { list, singleGroup } = options;
+  if ('tier' in options || ![undefined, 'test-long', 'qualify'].includes(list)) {
+    throw new Error("a test declares its list with list: 'test-long' or list: 'qualify'; see tests/README.md");
+  }
   if (singleGroup !== undefined && hasMovingShards) {
     return false;
   }
-  return tier === undefined || (tier === 'slow' ? !quick : long);
+  return list === undefined || (list === 'test-long' ? !quick : long);
 }
 
 /** Returns the options with a timeout that grows with KL_IT_SCALE, as the work of many tests does. */
@@ -67,5 +71,5 @@ export function describe(name: string, ...rest: Arguments<() => void | Promise<v
   }
 }
 
-/** Returns the tier of a test in a loop, of which only some iterations are slow variations. */
-export const slowIf = (condition: boolean): Options['tier'] => (condition ? 'slow' : undefined);
+/** Returns the list of a test in a loop, of which only some iterations belong to `make test-long`. */
+export const longIf = (condition: boolean): Options['list'] => (condition ? 'test-long' : undefined);
