@@ -8,6 +8,13 @@ export const CLIENTS = 254;
 export const addressOf = (machine: number) => `10.77.0.${machine}`;
 const NOWHERE = addressOf(99); // a gateway whose hardware address does not exist
 const LOST = '7'; // the routing table that leads there
+const NAMESPACES = ['--user', '--map-root-user', '--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];
+
+/** Returns the reason to skip a test that needs enterNamespaces(), or false if this machine allows it. */
+export const lacksNamespaces = () =>
+  !process.env.KL_IT_NAMESPACED &&
+  spawnSync('unshare', [...NAMESPACES, 'true']).status !== 0 &&
+  'needs user namespaces';
 
 /**
  * Restarts the calling program in new user, network, mount and process namespaces, and exits with its status. Returns
@@ -15,10 +22,9 @@ const LOST = '7'; // the routing table that leads there
  */
 export function enterNamespaces(): void {
   if (process.env.KL_IT_NAMESPACED) return;
-  const options = ['--user', '--map-root-user', '--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];
   const { status } = spawnSync(
     'unshare',
-    [...options, process.execPath, ...process.execArgv, ...process.argv.slice(1)],
+    [...NAMESPACES, process.execPath, ...process.execArgv, ...process.argv.slice(1)],
     {
       stdio: 'inherit',
       env: { ...process.env, PATH: `${process.env.PATH}:/usr/sbin`, KL_IT_NAMESPACED: '1' },
