@@ -1,7 +1,6 @@
 // Tests the agent call log (system.calls) and the read and write budgets of agent tokens.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
 import '../lib/assert.js';
 import { adjustableClock } from '../lib/clock.js';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
@@ -37,7 +36,10 @@ describe('one server', () => {
   let server: Server;
   let root: Client;
   before(async () => {
-    server = await Server.start({ env: clock.env, config: { 'user_management.deletion_grace_period_days': 0 } });
+    server = await Server.start({
+      env: clock.env,
+      config: { 'user_management.deletion_grace_period_days': 0, 'flush.check_interval_seconds': 1 },
+    });
     root = server.root();
     await root.all(TABLES);
   });
@@ -183,13 +185,10 @@ describe('one server', () => {
     clock.set(30 * 24 + 2);
     assert.deepEqual(await asFay('SELECT count(*) FROM system.calls'), [['40']]);
     await eventually(async () => {
-      clock.set(30 * 24 + 2);
-      // The cleanup of expired calls runs at startup. Each attempt restarts the server, because a delayed cleanup may
-      // run only after the test has set the clock back, and then deletes nothing.
-      await server.restart();
-      await sleep(1200); // wait for the cleanup, which runs one second after startup and must see the advanced clock
       clock.set(27); // rows that were only hidden, not deleted, would reappear now
-      assert.deepEqual(await asFay('SELECT count(*) FROM system.calls'), [['40']]);
+      const remaining = await asFay('SELECT count(*) FROM system.calls');
+      clock.set(30 * 24 + 2); // the cleanup runs between two attempts
+      assert.deepEqual(remaining, [['40']]);
     }, 30_000);
   });
 });

@@ -19,7 +19,6 @@ import {
 } from '../lib/group_recovery.js';
 import { addGroup, launchGroup, through, untilActive } from '../lib/groups.js';
 import { shardOf } from '../lib/moves.js';
-import { sleep } from '../lib/random.js';
 import { makeTempDir } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Receiver, soon } from '../lib/webhooks.js';
@@ -182,9 +181,13 @@ test('a group copies the global data again if it has missed more than the retain
   for (let id = 0; id < 140; id++) {
     await root.ok(`INSERT INTO a.s VALUES (${id}, repeat('x', 500000))`);
   }
+  await soon(async () => assert.equal(Number(await one.root().value('SELECT count(*) FROM a.s')), 140));
+  // The largest row exceeds the retained size again, so group 0 commits it and then a trim of the confirmed entries.
+  const commits = async () =>
+    Number(await root.value("SELECT metric_value FROM system.stats WHERE metric_name = 'commits_total'"));
+  const before = await commits();
   await root.ok("INSERT INTO a.s VALUES (-1, repeat('x', 600000))");
-  await soon(async () => assert.equal(Number(await one.root().value('SELECT count(*) FROM a.s')), 141));
-  await sleep(3000); // Group 0 trims the confirmed entries once a second, and no table shows that.
+  await soon(async () => assert.ok((await commits()) >= before + 2));
   await rollBack();
   await soon(async () => assert.equal(Number(await one.root().value('SELECT count(*) FROM a.s')), 141));
   assert.match(one.log(), /will copy the global data again/);

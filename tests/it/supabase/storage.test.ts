@@ -250,8 +250,12 @@ test('an object stays readable while it is replaced', async () => {
   const own = ada.from('own');
   await dataOf(own.upload('busy', '0'));
   for (let i = 0; i < 20; i++) {
-    const writes = [1, 2].map((n) => dataOf(own.update('busy', String(n))));
-    await Promise.all([...writes, ...[1, 2, 3, 4].map(() => textOf(own.download('busy')))]);
+    const before = await textOf(own.download('busy'));
+    const versions = [`first ${i}`, `the second of round ${i}`];
+    const writes = Promise.all(versions.map((version) => dataOf(own.update('busy', version))));
+    const [read] = await Promise.all([Promise.all([1, 2, 3, 4].map(() => textOf(own.download('busy')))), writes]);
+    read.forEach((text) => assert.ok([before, ...versions].includes(text), text));
+    assert.ok(versions.includes(await textOf(own.download('busy'))));
   }
 });
 

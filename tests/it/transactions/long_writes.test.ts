@@ -152,12 +152,11 @@ test('a large transaction becomes visible atomically to key lookups and scans', 
 const slow = "TEXT CHECK (repeat(v, 1000) !~ '(a|b)*c')";
 const fillSlowly = (table: string, n = 20_000) =>
   `INSERT INTO w.${table} SELECT g, 'ab' FROM generate_series(1, ${n}) AS a(g)`;
+
+/** Waits until a write of fillSlowly() has a thread of the query pool, where such a statement starts. */
 async function waitUntilRunning(root: Client, table: string): Promise<void> {
-  await eventually(async () =>
-    assert.notEqual(await root.value(`SELECT COUNT(*) FROM system.queries WHERE sql LIKE '%INTO w.${table} %'`), '0'),
-  );
-  // The test cannot observe the move to the query pool. Too short a wait weakens the test but does not fail it.
-  await sleep(400); // gives the statement time to move to the query pool
+  const states = `SELECT state FROM system.queries WHERE sql LIKE '%INTO w.${table} %'`;
+  await eventually(async () => assert.deepEqual(await root.rows(states), [['running']]));
 }
 
 test('a write to a STREAM table fails if its RETURNING expression takes too long', async () => {
@@ -217,6 +216,7 @@ test('a write in progress for an erased user does not reach a new user with the 
     old.fail(fillSlowly('own')),
     root.fail(`EXECUTE AS USER 'heir' (${fillSlowly('given')})`, undefined, /was dropped/),
   ];
+  await waitUntilRunning(root, 'own');
   await waitUntilRunning(root, 'given');
   await root.message('DROP USER heir IMMEDIATELY');
   await eventually(
