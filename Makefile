@@ -95,10 +95,11 @@ coverage: ## run the tests with gcov's counters, and write a report to build/cov
 	@scripts/setup.sh test coverage
 	@scripts/coverage.sh $(ONLY)
 
-fmt: ## format C with clang-format, and TypeScript with Biome
+fmt: ## format C with clang-format, TypeScript with Biome, and Python with ruff
 	@scripts/setup.sh test check
 	@scripts/fmt.sh
 	@node_modules/.bin/biome check --write
+	@git ls-files --cached --others --exclude-standard '*.py' | xargs build/deps/clients/python-sdk/bin/python -m ruff format
 
 package: build ## build a .deb, a tarball and a container image in build/package; WHAT=deb selects one
 	@scripts/setup.sh package

@@ -7,7 +7,6 @@
 // from it.
 import { execFileSync, spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
-import { cpus } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { unlistedPages } from '../docs/.vitepress/sidebar.js';
 import { anchorsOf, linksOf } from './docs/markdown.js';
@@ -15,7 +14,6 @@ import { anchorsOf, linksOf } from './docs/markdown.js';
 // The number of upward dependencies and cycles that are allowed between the directories of src/.
 const ALLOWED_LAYER_FAULTS = '0,0';
 const COLUMNS = 120;
-const TIDY_FILES = 12;
 const SHOWN = 40;
 
 const git = (...args: string[]) =>
@@ -69,6 +67,11 @@ const banned: Rule[] = [
     pattern: /\b(u?sleep\(|setTimeout\(\w+, )[\d_]+\)/,
     unless: /\/[/*]/,
     advice: 'wait with eventually() or WAIT_FOR(), or explain the delay in a comment on this line',
+  },
+  {
+    files: /^tests\/unit\/.*\.c$/,
+    pattern: /cmocka_unit_test\w*\(slow_/,
+    advice: 'the name of a test that belongs to `make test-long` begins with test_long_',
   },
   ...uiLayers.slice(0, -1).map((layer, i) => ({
     files: new RegExp(`^ui/src/${layer}/`),
@@ -232,10 +235,14 @@ async function run(summary: string, command: string, ...args: string[]): Promise
 // The versions in Debian 12. Other versions format some code differently, and have other warnings.
 const toolVersions = { 'clang-format': '14', 'clang-tidy': '14', shellcheck: '0.9' };
 
+const installedVersion = (tool: string) =>
+  /version:? ([\d.]+)/.exec(execFileSync(tool, ['--version'], { encoding: 'utf8' }))?.[1];
+const hasVersion = (tool: keyof typeof toolVersions) => installedVersion(tool)?.startsWith(`${toolVersions[tool]}.`);
+
 // Runs a check only if the installed tool has the version that the sources conform to.
 async function withTool(tool: keyof typeof toolVersions, check: () => Promise<Result>): Promise<Result> {
-  const version = /version:? ([\d.]+)/.exec(execFileSync(tool, ['--version'], { encoding: 'utf8' }))?.[1];
-  if (version?.startsWith(`${toolVersions[tool]}.`)) return await check();
+  if (hasVersion(tool)) return await check();
+  const version = installedVersion(tool);
   return { summary: `needs ${tool} ${toolVersions[tool]}, but ${version} is installed`, faults: [], skipped: true };
 }
 
@@ -244,50 +251,18 @@ async function checkFormat(): Promise<Result> {
   return { summary, faults: [...new Set(faults.flatMap((line) => /^([^:]+:\d+):/.exec(line)?.[1] ?? []))] };
 }
 
-// Returns the files that differ from the main branch, or from the previous commit if this is that branch.
-function changedFiles(...patterns: string[]): string[] {
-  const base =
-    ['origin/main', 'main', 'HEAD~1'].flatMap((ref) => {
-      try {
-        return git('merge-base', 'HEAD', ref).filter((commit) => commit !== git('rev-parse', 'HEAD')[0]);
-      } catch {
-        return []; // the ref does not exist
-      }
-    })[0] ?? 'HEAD';
-  return [
-    ...git('diff', '--name-only', '--diff-filter=d', base, '--', ...patterns),
-    ...git('ls-files', '--others', '--exclude-standard', '--', ...patterns),
-  ];
+// Other versions of clang-tidy have other warnings, so they only report what gcc accepts and the fuzzers' compiler rejects.
+function checkTidy(): Promise<Result> {
+  const args = hasVersion('clang-tidy')
+    ? matching(/\.cc?$/)
+    : ['--compile-only', ...matching(/^(src|tests\/fuzz)\/.*\.cc?$/)];
+  return run('', 'node_modules/.bin/tsx', 'scripts/tidy.ts', ...args);
 }
 
-// Runs clang-tidy on all cores, and returns its diagnostics.
-async function runTidy(files: string[], ...options: string[]): Promise<string[]> {
-  const lanes = cpus()
-    .map((_, lane, all) => files.filter((_, i) => i % all.length === lane))
-    .filter((lane) => lane.length > 0);
-  const results = await Promise.all(
-    lanes.map((lane) => run('', 'clang-tidy', '-p', 'build/release', '--quiet', ...options, ...lane)),
-  );
-  return results.flatMap((r) => r.faults.filter((line) => /: (warning|error):/.test(line)));
-}
-
-async function checkTidy(): Promise<Result> {
-  const changed = changedFiles('src/*.c');
-  const some = changed.slice(0, TIDY_FILES);
-  return { summary: `${some.length} of ${changed.length} changed files`, faults: await runTidy(some) };
-}
-
-// Reports code that gcc accepts and clang rejects, in every changed file and in the files that include a changed header.
-async function checkClang(): Promise<Result> {
-  const changed = changedFiles('*.c', '*.cc');
-  const includes = changedFiles('src/*.h', 'src/*.def').map((f) => `#include "${f.slice('src/'.length)}"`);
-  const files = matching(/^(src|tests\/fuzz)\/.*\.cc?$/).filter(
-    (f) => changed.includes(f) || includes.some((line) => read(f).includes(line)),
-  );
-  // clang-tidy requires at least one check, and this one costs little more than parsing.
-  const faults = await runTidy(files, '--checks=-*,misc-misplaced-const', '--extra-arg=-w');
-  return { summary: `${files.length} affected files`, faults };
-}
+const python = (summary: string, ...args: string[]) =>
+  run(summary, 'build/deps/clients/python-sdk/bin/python', '-m', ...args);
+const pythonFiles = matching(/\.py$/);
+const pythonSources = ['sdk/python/kalamdb', 'examples/assistant-python/backend', 'bench/features/python.py'];
 
 // The shell scripts to check. The other scripts in bench/ are left out, because bench/run.sh sources them.
 const scripts = matching(/\.sh$|^\.ci\/run$/).filter((f) => !/^bench\/(?!run)/.test(f));
@@ -311,16 +286,18 @@ const parts: Record<string, () => Result | Promise<Result>> = {
     withTool('shellcheck', () =>
       run(`${scripts.length} scripts`, 'shellcheck', '-x', '-P', 'bench', '-S', 'warning', '-f', 'gcc', ...scripts),
     ),
-  tidy: () => withTool('clang-tidy', checkTidy),
-  clang: checkClang,
+  ruff: () => python(`${pythonFiles.length} files`, 'ruff', 'check', '--output-format=concise', ...pythonFiles),
+  pyfmt: () => python('', 'ruff', 'format', '--check', '--output-format=concise', ...pythonFiles),
+  mypy: () => python('', 'mypy', '--config-file=sdk/python/pyproject.toml', ...pythonSources),
+  tidy: checkTidy,
 };
 const advice: Record<string, string> = {
   format: '`make fmt` formats them',
   biome: '`make fmt` formats them, and applies the safe fixes',
-  clang: '`make fuzz` compiles these files with clang',
   layers: 'a directory may use only those that precede it in src/CMakeLists.txt',
   lines: `a line has at most ${COLUMNS} columns`,
   prose: 'see the writing rules in CONTRIBUTING.md',
+  pyfmt: '`make fmt` formats them',
   ui: '`make setup` installs its packages',
   version: 'see docs/internals/release.md',
 };

@@ -15,7 +15,7 @@
 #   build/deps/licenses  the licenses of DuckDB, its libraries and usearch, if LIST includes "package"
 #   build/deps/arm64     a sysroot with all libraries for cross-compiling, if LIST includes "arm64"
 #   build/deps/qemu      the emulator that runs programs for arm64, if LIST includes "arm64"
-#   build/deps/clients   the packages that test the Python SDK and the project template, if LIST includes "test"
+#   build/deps/clients   the packages that test the Python SDK and the project templates, if LIST includes "test"
 #   ui/node_modules      the console's build tools; a link into build/deps
 #   docs/node_modules    the generator of the documentation site, if LIST includes "docs"; a link into build/deps
 #   node_modules         the SDK's build tools, and the tests' packages if LIST includes "test"; a link into build/deps
@@ -336,7 +336,7 @@ install_stop_words
 install_ui_packages
 case " $* " in *" test "*) install_root_packages npm ;; *) install_sdk_packages ;; esac
 install_letters
-case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web web-push ;; esac
+case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web team-chat-web web-push ;; esac
 case " $* " in *" test "*) install_postgresql ;; esac
 case " $* " in *" package "*) install_licenses ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac

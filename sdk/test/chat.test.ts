@@ -58,12 +58,17 @@ function checkTypes(dir: string) {
     const installed = join(repository, 'build/deps/clients', set, 'node_modules', name);
     symlinkSync(installed, join(dir, 'backend/node_modules', name));
   }
+  mkdirSync(join(dir, 'web/node_modules'), { recursive: true });
+  for (const name of ['workbox-precaching', 'workbox-routing', 'workbox-strategies']) {
+    const installed = join(repository, 'build/deps/clients/team-chat-web/node_modules', name);
+    symlinkSync(installed, join(dir, 'web/node_modules', name));
+  }
   writeFileSync(join(dir, 'vite.d.ts'), 'interface ImportMeta { env: Record<string, string> }');
   const tsconfig = {
     extends: join(repository, 'tsconfig.json'),
     compilerOptions: { module: 'preserve', moduleResolution: 'bundler', incremental: false },
     include: ['web/src', 'backend', 'vite.d.ts'],
-    exclude: ['web/src/sw.ts'], // tests/long/installed_chat.test.ts has its packages
+    exclude: [],
   };
   writeFileSync(join(dir, 'tsconfig.json'), JSON.stringify(tsconfig));
   execFileSync(join(repository, 'node_modules/.bin/tsc'), ['-p', dir], { stdio: ['ignore', 2, 2] });

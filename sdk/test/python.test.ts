@@ -1,5 +1,5 @@
-// Tests the Python SDK: runs its pytest suite, its static checks, and the examples of its pages. PYTEST_K selects tests
-// of the suite, like pytest's option -k.
+// Tests the Python SDK: runs its pytest suite and the examples of its pages. PYTEST_K selects tests of the suite,
+// like pytest's option -k.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -36,7 +36,7 @@ async function prepare(server: Server) {
   return { KALAMDB_URL: server.url, ANN_TOKEN: (await server.createUser('ann')).token };
 }
 
-test('the pytest suite passes', { tier: 'slow' }, async (t) => {
+test('the pytest suite passes', async (t) => {
   const server = await Server.start({ config: { 'auth.allow_signup': true, 'auth.confirm_email': false } });
   const crasher = createServer(async (_, response) => {
     await server.kill();
@@ -83,10 +83,8 @@ test('the TypeScript client passes the shared cases of live queries', async (t) 
   }
 });
 
-test('ruff and mypy --strict accept the package, its tests and the examples', { tier: 'slow' }, async () => {
-  await python(['-m', 'ruff', 'check']);
-  await python(['-m', 'ruff', 'format', '--check']);
-  await python(['-m', 'mypy', '--strict', 'kalamdb', 'tests', '../../bench/features/python.py', ...pages.map(extract)]);
+test('the documented examples pass the type check', async () => {
+  await python(['-m', 'mypy', ...pages.map(extract)]);
 });
 
 test('the wheel is reproducible', () => {

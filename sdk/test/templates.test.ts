@@ -20,7 +20,7 @@ import { NO_ANSWER } from './lib/assistant_rules.js';
 import { openBrowser } from './lib/browser.js';
 import { buildRelease, startCaddy } from './lib/caddy.js';
 import { PIXEL, startModel } from './lib/openai.js';
-import { python, sources } from './lib/python.js';
+import { sources } from './lib/python.js';
 
 const root = resolve(import.meta.dirname, '../..');
 const template = join(makeTempDir(), 'app');
@@ -261,7 +261,15 @@ async function discardsMessages(t: TestContext, language: string) {
   assert.deepEqual(await server.root().rows('CONSUME FROM app.failed FROM EARLIEST LIMIT 1'), []);
 }
 
-async function passesStaticChecks(_t: TestContext, language: string) {
+/** Checks the TypeScript code. `make check` checks the Python code. */
+async function passesTypeCheck(language: string) {
+  const project = await createProject(language);
+  for (const dir of language === 'python' ? ['web'] : ['web', 'backend']) {
+    execFileSync(join(root, 'node_modules/.bin/tsc'), ['-p', join(project, dir)], { stdio: ['ignore', 2, 2] });
+  }
+}
+
+async function buildsWithoutSecrets(_t: TestContext, language: string) {
   const project = await createProject(language);
   const env = cleanEnv(project, { PATH, KALAMDB_PASSWORD: password });
   const build = (dir: string) => execFileSync('npm', ['run', 'build'], { cwd: dir, env, stdio: ['ignore', 2, 2] });
@@ -269,10 +277,7 @@ async function passesStaticChecks(_t: TestContext, language: string) {
   const contains = (text: string) => spawnSync('grep', ['-rqF', text, join(project, 'web/dist')]).status === 0;
   assert.deepEqual(['location.origin', '127.0.0.1', password].map(contains), [true, false, false]);
   const backend = join(project, 'backend');
-  if (language === 'python') {
-    await python(['-m', 'ruff', 'format', '--check', '--config', 'pyproject.toml', backend]);
-    await python(['-m', 'mypy', backend]);
-  } else {
+  if (language === 'typescript') {
     build(backend);
     // The bundle loads its packages before it checks the environment.
     const started = spawnSync('sh', ['deploy/backend.sh', 'start'], { cwd: project, env, encoding: 'utf8' });
@@ -768,8 +773,7 @@ for (const language of LANGUAGES) {
   test(`${language}: the workers discard the messages of a deleted account`, { tier: 'long' }, (t) =>
     discardsMessages(t, language),
   );
-  test(`${language}: the static checks pass, and the build has no secrets`, { tier: 'long' }, (t) =>
-    passesStaticChecks(t, language),
-  );
+  test(`${language}: the project passes the type check`, () => passesTypeCheck(language));
+  test(`${language}: the build has no secrets`, { tier: 'long' }, (t) => buildsWithoutSecrets(t, language));
   test(`${language}: the application works in Chromium`, { tier: 'long' }, (t) => worksInChromium(t, language));
 }
