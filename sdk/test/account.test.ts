@@ -370,7 +370,7 @@ test('a client with credentials rejects login() with an account', async (t) => {
 declare const client: Client, queue: WriteQueue, notes: Watch<{ body: string }>;
 
 test('all tabs share one user, and logout removes the data of that user from the browser', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const script = await bundle(`
     import { createClient } from '@kalamdb/client';

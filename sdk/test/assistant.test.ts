@@ -1,7 +1,8 @@
 // Runs examples/assistant in two browser pages, with a scripted HTTP server in place of the language model. Set
 // KL_FILM=docs/pictures to save a screenshot of both pages at each step.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
+// Also in test-long and qualify: features
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';

@@ -179,7 +179,7 @@ test('the reference has the definitions of the template', () => {
 });
 
 test('the examples compile, and a chat rejects a query that is undeclared or lacks a column', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const { env } = await start(t, 'any');
   const variants = {

@@ -10,7 +10,7 @@ import type { Browser, Page } from 'playwright-core';
 import { adjustableClock } from '../../tests/it/lib/clock.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
-import { describe, slowIf, test } from '../../tests/it/lib/test.js';
+import { describe, longIf, test } from '../../tests/it/lib/test.js';
 import { startAssistant } from './lib/assistant_template.js';
 import { buildPage, bundle, openBrowser } from './lib/browser.js';
 import { type Network, startDevice, WAIT_MS } from './lib/browser_device.js';
@@ -180,7 +180,7 @@ for (const [title, startTemplate] of [
   ['the team chat', startChatTemplate],
   ['the assistant', startAssistantTemplate],
 ] as const) {
-  describe(title, { tier: slowIf(startTemplate === startAssistantTemplate) }, () => {
+  describe(title, { list: longIf(startTemplate === startAssistantTemplate) }, () => {
     const clock = adjustableClock();
     let template: Template;
     before(async () => {
@@ -200,7 +200,7 @@ for (const [title, startTemplate] of [
         await user.isSettled(user.tab);
       });
 
-      test('a renewal in another tab preserves the text that is being typed', { tier: 'slow' }, async (t) => {
+      test('a renewal in another tab preserves the text that is being typed', { list: 'test-long' }, async (t) => {
         const user = await startUser(t, template);
         await user.type(user.tab);
         const field = (await composer(user.tab).elementHandle())!;
@@ -218,7 +218,7 @@ for (const [title, startTemplate] of [
       });
 
       for (const fault of ['refuses requests', 'drops requests', 'drops responses'] as const) {
-        test(`the network ${fault}`, { tier: 'slow' }, async (t) => {
+        test(`the network ${fault}`, { list: 'test-long' }, async (t) => {
           const user = await startUser(t, template);
           const other = await user.openTab();
           await user.shows(other);
@@ -230,7 +230,7 @@ for (const [title, startTemplate] of [
         });
       }
 
-      test('another tab finishes the writes of a killed one', { tier: 'slow' }, async (t) => {
+      test('another tab finishes the writes of a killed one', { list: 'test-long' }, async (t) => {
         const user = await startUser(t, template);
         const other = await user.openTab();
         await user.shows(other);
@@ -241,7 +241,7 @@ for (const [title, startTemplate] of [
         await user.isSettled(other);
       });
 
-      test('a tab that is suspended in a transaction does not stop the others', { tier: 'slow' }, async (t) => {
+      test('a tab that is suspended in a transaction does not stop the others', { list: 'test-long' }, async (t) => {
         const user = await startUser(t, template);
         const other = await user.openTab();
         await user.shows(other);
@@ -266,7 +266,7 @@ for (const [title, startTemplate] of [
       });
 
       for (const storage of ['fails', 'hangs', 'finishes late', 'is full'] as const) {
-        test(`IndexedDB ${storage}`, { tier: 'slow' }, async (t) => {
+        test(`IndexedDB ${storage}`, { list: 'test-long' }, async (t) => {
           const user = await startUser(t, template);
           const other = await user.openTab();
           await user.shows(other);
@@ -289,7 +289,7 @@ for (const [title, startTemplate] of [
       }
 
       for (const hours of [-1, 48]) {
-        test(`the clock steps by ${hours} hours after an attempt`, { tier: 'slow' }, async (t) => {
+        test(`the clock steps by ${hours} hours after an attempt`, { list: 'test-long' }, async (t) => {
           const user = await startUser(t, template);
           await user.sendDespite('drops responses');
           await user.tab.close();
@@ -306,7 +306,7 @@ for (const [title, startTemplate] of [
     });
 
     // This test is the last one, because it advances the server's clock.
-    test('after days offline, only an attempted message is in doubt', { tier: 'slow' }, async (t) => {
+    test('after days offline, only an attempted message is in doubt', { list: 'test-long' }, async (t) => {
       const hours = 72;
       const [offline, unlucky] = await Promise.all([startUser(t, template), startUser(t, template)]);
       await until(async () => assert.match(await offline.readStore('rows'), /body\W+Message 1|status\W+done/));
@@ -341,7 +341,7 @@ for (const [title, startTemplate] of [
 
 // ---- data of an earlier version ----
 
-test('a session, a cache and a queue that version 0.1.0 stored still work', { tier: 'slow' }, async (t) => {
+test('a session, a cache and a queue that version 0.1.0 stored still work', { list: 'test-long' }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   await server.createUser('ann');

@@ -31,8 +31,8 @@ after(async () => {
 
 test('callbacks on this Node', () => runProgram(program, server.url, server.rootToken()));
 for (const [name, node] of nodes) {
-  test(`callbacks on ${name}`, { tier: 'slow' }, () => runOnNode(node, 'callbacks_program', server));
+  test(`callbacks on ${name}`, { list: 'test-long' }, () => runOnNode(node, 'callbacks_program', server));
 }
-test('callbacks in a page', { tier: 'slow' }, async () => {
+test('callbacks in a page', { list: 'test-long' }, async () => {
   assert.deepEqual(await runInPage(browser, 'callbacks_program', server), []);
 });

@@ -1,4 +1,5 @@
 // Tests the template team-chat. If SCREENSHOTS names a directory, the slow test saves pictures of the pages there.
+// Also in test-long and qualify: features
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { appendFileSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -632,7 +633,7 @@ test("one user's questions do not occupy the assistant", async (t) => {
   (await model.next()).end('A reply');
 });
 
-test('an unfinished reply stays while the model pauses', { tier: 'slow' }, async (t) => {
+test('an unfinished reply stays while the model pauses', { list: 'test-long' }, async (t) => {
   const [browser, { server, chat }, model] = await Promise.all([startBrowser(t), start(t), startModel()]);
   t.after(model.stop);
   await chat.startBackend({ OPENAI_BASE_URL: model.url, OPENAI_MODEL: 'model' });
@@ -873,8 +874,10 @@ async function converse(t: TestContext, first: 'desktop' | 'phone') {
 test('three users format, edit, mention, search and write directly', { singleGroup: 'server internals' }, (t) =>
   converse(t, 'desktop'),
 );
-test('the same, with the phone and the desktop exchanged', { tier: 'slow', singleGroup: 'server internals' }, (t) =>
-  converse(t, 'phone'),
+test(
+  'the same, with the phone and the desktop exchanged',
+  { list: 'test-long', singleGroup: 'server internals' },
+  (t) => converse(t, 'phone'),
 );
 
 test('the seeded users log in, complete mentions, recognize the assistant, block and leave', async (t) => {
@@ -945,7 +948,7 @@ test('the seeded users log in, complete mentions, recognize the assistant, block
   assert.deepEqual(await root.rows('SELECT sql FROM system.unlisted_statements'), []);
 });
 
-test('forms show their errors, and only open pages renew their presence', { tier: 'slow' }, async (t) => {
+test('forms show their errors, and only open pages renew their presence', { list: 'test-long' }, async (t) => {
   const browser = await startBrowser(t);
   const { server, chat } = await start(t);
   const site = await chat.serve();
@@ -1079,7 +1082,7 @@ test('a room is marked when it opens, after a delay, when it closes, when the pa
   assert.deepEqual(await seen(), [[9]]);
 });
 
-test('a delayed mark survives the end of its page', { tier: 'slow' }, async (t) => {
+test('a delayed mark survives the end of its page', { list: 'test-long' }, async (t) => {
   const browser = await startBrowser(t);
   const { server, chat } = await start(t);
   const root = server.root();
@@ -1103,7 +1106,7 @@ test('a delayed mark survives the end of its page', { tier: 'slow' }, async (t) 
 });
 
 test('a message that the queue does not retain keeps its text, also through a new login', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const browser = await startBrowser(t);
   const { chat } = await start(t);
@@ -1127,7 +1130,7 @@ test('a message that the queue does not retain keeps its text, also through a ne
   await shows('.refused');
 });
 
-test('a pending photo is shown by its name until it is stored', { tier: 'slow' }, async (t) => {
+test('a pending photo is shown by its name until it is stored', { list: 'test-long' }, async (t) => {
   const [browser, { chat }] = await Promise.all([startBrowser(t), start(t)]);
   const { page, field, enter, send, reads } = await signUp(browser, await chat.serve(), 'Ada');
   await enter('New room', 'Lisbon');
@@ -1144,13 +1147,15 @@ test('a pending photo is shown by its name until it is stored', { tier: 'slow' }
   await page.waitForFunction(() => document.querySelector<HTMLImageElement>('article img')?.naturalWidth === 8);
 });
 
-test('two users chat on different nodes of a cluster', { tier: 'long' }, async (t) => {
+test('two users chat on different nodes of a cluster', { list: 'qualify' }, async (t) => {
   const nodes = await startCluster({ config });
   await findLeader(nodes);
   await chatBriefly(t, nodes);
 });
 
-test('an invitation survives the confirmation email, and each write is one request', { tier: 'slow' }, async (t) => {
+test('an invitation survives the confirmation email, and each write is one request', {
+  list: 'test-long',
+}, async (t) => {
   const browser = await startBrowser(t);
   const { server, chat } = await start(t);
   const site = await chat.serve();
@@ -1193,7 +1198,7 @@ test('an invitation survives the confirmation email, and each write is one reque
   );
 });
 
-test('scrolling continues beyond the limit on the size of a result', { tier: 'slow' }, async (t) => {
+test('scrolling continues beyond the limit on the size of a result', { list: 'test-long' }, async (t) => {
   const browser = await startBrowser(t);
   const { server, chat } = await start(t, { 'live.max_result_bytes': 100_000 });
   const ada = await signUp(browser, await chat.serve(), 'Ada');
@@ -1211,7 +1216,7 @@ test('scrolling continues beyond the limit on the size of a result', { tier: 'sl
   await ada.reads('Still live');
 });
 
-const slow = { tier: 'slow', singleGroup: 'server internals' } as const;
+const slow = { list: 'test-long', singleGroup: 'server internals' } as const;
 test('three users use every feature in a room with 100,000 messages', slow, async (t) => {
   const browser = await startBrowser(t);
   const { server, chat } = await start(t);

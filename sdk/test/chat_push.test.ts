@@ -110,7 +110,9 @@ test('a push reaches only members who want it, in sessions that are still active
   await eventually(() => assert.deepEqual(bodiesOf(others[0]), ['Hello again']), WAIT_MS);
 });
 
-test('the backend requests only push services, and a user controls only her devices', { tier: 'slow' }, async (t) => {
+test('the backend requests only push services, and a user controls only her devices', {
+  list: 'test-long',
+}, async (t) => {
   const { root, service, ada, join, untilSent, owners, startBackend } = await start(t);
   const [ben, eve, mal] = [await join('Ben'), await join('Eve'), await join('Mal')];
   await startBackend();
@@ -167,7 +169,7 @@ test('the backend requests only push services, and a user controls only her devi
   }
 });
 
-test('pushes arrive through a crash of the backend, which keeps its keys', { tier: 'slow' }, async (t) => {
+test('pushes arrive through a crash of the backend, which keeps its keys', { list: 'test-long' }, async (t) => {
   const { service, ada, room, join, untilSent, startBackend } = await start(t);
   const ben = await join('Ben');
   const phone = await ben.add();
@@ -189,7 +191,7 @@ test('pushes arrive through a crash of the backend, which keeps its keys', { tie
   assert.equal(service.signers.size, 1);
 });
 
-test("a user's silent endpoints delay no other user", { tier: 'slow' }, async (t) => {
+test("a user's silent endpoints delay no other user", { list: 'test-long' }, async (t) => {
   const { root, service, ada, join, startBackend } = await start(t);
   const [ben, eve, mal] = [await join('Ben'), await join('Eve'), await join('Mal')];
   const phone = await ben.add();
@@ -210,7 +212,7 @@ test("a user's silent endpoints delay no other user", { tier: 'slow' }, async (t
   assert.equal(await root.value("SELECT count(*) FROM team.devices WHERE user_id = 'eve'"), '10');
 });
 
-test('a push has no text or name if the backend cannot check the session', { tier: 'slow' }, async (t) => {
+test('a push has no text or name if the backend cannot check the session', { list: 'test-long' }, async (t) => {
   const { root, ada, join, untilSent, startBackend } = await start(t);
   const ben = await join('Ben');
   const phone = await ben.add();
@@ -222,7 +224,7 @@ test('a push has no text or name if the backend cannot check the session', { tie
   assert.deepEqual(phone.received, [{ user: 'ben', room: ben.direct, message }]);
 });
 
-test('a session is checked if its user is in another group', { tier: 'slow' }, async (t) => {
+test('a session is checked if its user is in another group', { list: 'test-long' }, async (t) => {
   const cluster = await startEightShards(config);
   t.after(() => stopGroups(cluster));
   const { root, ada, login, join, untilSent, owners, startBackend } = await start(t, cluster.groups[0][0]);
@@ -246,7 +248,7 @@ test('a session is checked if its user is in another group', { tier: 'slow' }, a
   assert.deepEqual(await owners(), []);
 });
 
-test('an erasure removes a device from every file, also from the jobs', { tier: 'slow' }, async (t) => {
+test('an erasure removes a device from every file, also from the jobs', { list: 'test-long' }, async (t) => {
   const { server, root, service, ada, join, untilSent, startBackend } = await start(t);
   const [ben, eve] = [await join('Ben'), await join('Eve')];
   const [phone, other] = [await ben.add(), await eve.add()];
@@ -260,7 +262,7 @@ test('an erasure removes a device from every file, also from the jobs', { tier: 
   assert.deepEqual([service.requests.length, bodiesOf(other)], [1, ['Lunch?']]);
 });
 
-test('a restore does not resume the pushes of a session that has ended', { tier: 'slow' }, async (t) => {
+test('a restore does not resume the pushes of a session that has ended', { list: 'test-long' }, async (t) => {
   const { root, ada, login, join, untilSent, owners, startBackend } = await start(t);
   const ben = await join('Ben');
   const [phone, tablet] = [await ben.add(), await (await login('ben')).add()];
@@ -281,7 +283,7 @@ test('a restore does not resume the pushes of a session that has ended', { tier:
   }
 });
 
-test('failing devices leave one job each, and registrations have a quota', { tier: 'slow' }, async (t) => {
+test('failing devices leave one job each, and registrations have a quota', { list: 'test-long' }, async (t) => {
   const { root, service, ada, join, owners, startBackend } = await start(t);
   const [eve, mal] = [await join('Eve'), await join('Mal')];
   const invalid = service.subscribe();
@@ -308,13 +310,15 @@ test('failing devices leave one job each, and registrations have a quota', { tie
   }, /100/);
 });
 
-test('the backend does not start with a contact that push services reject', { tier: 'slow' }, async (t) => {
+test('the backend does not start with a contact that push services reject', { list: 'test-long' }, async (t) => {
   const { chat } = await start(t);
   const backend = await chat.startBackend({ PUSH_CONTACT: 'you@example.org' });
   assert.deepEqual(await once(backend, 'exit'), [1, null]);
 });
 
-test('no export or agent reveals the private key, and an agent cannot add a device', { tier: 'slow' }, async (t) => {
+test('no export or agent reveals the private key, and an agent cannot add a device', {
+  list: 'test-long',
+}, async (t) => {
   const server = await Server.start({ config: { ...config, 'security.user_statements': 'any' } });
   const { root, ada, startBackend } = await start(t, server);
   const phone = await ada.add();

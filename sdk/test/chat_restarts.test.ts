@@ -2,7 +2,8 @@
 // restarted. Afterward, every message must exist exactly once, every question must have one reply, and all watches must
 // be correct, including those of a user who was repeatedly invited and removed.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
+// Also in test-long and qualify: features
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';

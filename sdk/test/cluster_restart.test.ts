@@ -3,7 +3,8 @@
 //
 // Each node has 12 connections with a live query. KL_IT_SCALE multiplies that number.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
+// Also in test-long: cluster
 import assert from 'node:assert/strict';
 import { execFile, fork } from 'node:child_process';
 import { once } from 'node:events';

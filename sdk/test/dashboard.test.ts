@@ -1,4 +1,5 @@
 // Tests examples/dashboard in a browser.
+// Also in test-long and qualify: features
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { eventually } from '../../tests/it/lib/random.js';

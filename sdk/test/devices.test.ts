@@ -40,6 +40,6 @@ async function simulateSeeds(from: number, count: number): Promise<void> {
 
 test('the SDK survives the faults of a device', () => simulateSeeds(firstSeed, Number(KL_DEVICES_RUNS ?? SAMPLE_RUNS)));
 
-test('the SDK survives the faults of many devices', { tier: 'long', timeout: 1_800_000 }, () =>
+test('the SDK survives the faults of many devices', { list: 'qualify', timeout: 1_800_000 }, () =>
   simulateSeeds(firstSeed + SAMPLE_RUNS, LONG_RUNS),
 );

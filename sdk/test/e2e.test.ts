@@ -276,7 +276,7 @@ test('values survive a write from a locked device, and the loss of the slots', a
   assert.deepEqual(await bodies(second.client), ['kept']);
 });
 
-test('setup and reset survive lost responses', { tier: 'slow' }, async (t) => {
+test('setup and reset survive lost responses', { list: 'test-long' }, async (t) => {
   const hal = await server.createUser('hal');
   const send = fetch;
   let losses = Infinity;
@@ -375,7 +375,7 @@ const PAGE = `
   Object.assign(window, { client, keys, queue, notes, stored });`;
 
 test('two browser profiles share notes, including one written offline, and no plaintext is stored', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const fay = await server.createUser('fay');
   const browser = await openBrowser();
@@ -460,7 +460,7 @@ test('two browser profiles share notes, including one written offline, and no pl
   assert.doesNotMatch(await phone.evaluate(() => stored()), /deviceKey|x01/);
 });
 
-test('a logout before the login with an email address deletes the stored key', { tier: 'slow' }, async (t) => {
+test('a logout before the login with an email address deletes the stored key', { list: 'test-long' }, async (t) => {
   await server.root().ok("CREATE USER gil WITH PASSWORD 'Long-Enough-7!' EMAIL 'gil@example.org'");
   const browser = await openBrowser();
   t.after(() => browser.close());

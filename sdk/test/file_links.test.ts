@@ -34,7 +34,7 @@ test('later evaluations return the same link', async () => {
   assert.ok(links.size === 1 || links.size === 2); // a renewal may have been due
 });
 
-test('a link is renewed before it expires, without any write', { tier: 'slow' }, async () => {
+test('a link is renewed before it expires, without any write', { list: 'test-long' }, async () => {
   for (const sql of [
     'SELECT id, FILE_URL(photo, 4) AS link FROM messages ORDER BY id LIMIT 5',
     'SELECT * FROM photos',

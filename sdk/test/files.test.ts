@@ -6,7 +6,7 @@ import { Auth, createClient, type FileRef } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
-import { slowIf, test } from '../../tests/it/lib/test.js';
+import { longIf, test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
 import { createItems } from './lib/native.js';
 import { nodes, runInPage, runOnNode } from './lib/program.js';
@@ -25,7 +25,7 @@ after(async () => {
 });
 
 for (const [name, node] of [['this Node', process.execPath] as const, ...nodes]) {
-  test(`uploads on ${name}`, { tier: slowIf(name !== 'this Node') }, () =>
+  test(`uploads on ${name}`, { list: longIf(name !== 'this Node') }, () =>
     runOnNode(node, 'upload_program', server, '--no-warnings'),
   );
 }
@@ -108,7 +108,7 @@ test("an update retains a pending row's file, but cannot copy it to another row"
   );
 });
 
-test('uploads in a page', { tier: 'slow' }, async () => {
+test('uploads in a page', { list: 'test-long' }, async () => {
   const browser = await openBrowser();
   try {
     await runInPage(browser, 'upload_program', server);

@@ -1,6 +1,6 @@
 // Tests the client with a sharded cluster of two groups. Each test begins with only Ann's shard in group 1.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, beforeEach, type TestContext, test } from 'node:test';
 import { Auth, type Client, type ClientOptions, core, createClient, LogLevel } from '@kalamdb/client';

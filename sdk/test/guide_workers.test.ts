@@ -46,7 +46,9 @@ test('only members send and receive private copies and their attachments', async
   assert.deepEqual(await eve.rows('SELECT room FROM mail.messages UNION SELECT room FROM mail.attachments'), []);
 });
 
-test('private copies arrive exactly once on two groups while the worker is killed', { tier: 'slow' }, async (t) => {
+test('private copies arrive exactly once on two groups while the worker is killed', {
+  list: 'test-long',
+}, async (t) => {
   const cluster = await startEightShards();
   t.after(() => stopGroups(cluster));
   await addGroup(cluster);

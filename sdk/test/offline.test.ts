@@ -118,7 +118,7 @@ test('offline writes are applied once and in order, even after their page has be
   await context.close();
 });
 
-test('every write from two tabs is applied exactly once when the server is killed', { tier: 'slow' }, async () => {
+test('every write from two tabs is applied exactly once when the server is killed', { list: 'test-long' }, async () => {
   const context = await browser.newContext();
   const pages = [await open(context), await open(context)];
   const writing = pages.map((page, p) =>
@@ -139,7 +139,7 @@ const shows = (page: Page, text: string) =>
   page.waitForFunction((wanted) => document.body.textContent === wanted, text, { timeout: 20_000 });
 
 test('edits made while the server is down appear in a new page, and are later applied once', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   await setTasks("(1, 'a', 0), (2, 'b', 0), (3, 'c', 0), (4, 'd', 0), (5, 'e', 0)");
   const context = await browser.newContext();
@@ -188,7 +188,7 @@ test('edits made while the server is down appear in a new page, and are later ap
 });
 
 test("while the server is down, two tabs see each other's writes, which are applied in order", {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   await setTasks("(1, 'a', 0)");
   const context = await browser.newContext();
@@ -231,7 +231,7 @@ test('a write is applied once if the server crashes before its response arrives'
   await context.close();
 });
 
-test('a rejected write is kept with its values until it is discarded or retried', { tier: 'slow' }, async () => {
+test('a rejected write is kept with its values until it is discarded or retried', { list: 'test-long' }, async () => {
   const context = await browser.newContext();
   await setTasks("(1, 'a', 0)");
   const first = await open(context);
@@ -346,7 +346,7 @@ test('writes to a STREAM table are sent or dropped, but never queued', async () 
 });
 
 test('if storage is full, writes wait in memory, and the queue reports that', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   for (const fault of ['open', 'add']) {
     const context = await browser.newContext();
@@ -372,7 +372,7 @@ test('if storage is full, writes wait in memory, and the queue reports that', {
 });
 
 test('a user who loses access while offline has no cached rows, and queued writes are rejected', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const cleo = await server.createUser('cleo');
   await setTasks("(1, 'a', 0)");
@@ -439,7 +439,7 @@ test('a rejected write is reported and does not block later writes', async () =>
 });
 
 test('a write waits for a quota that resets soon, and is rejected if the reset is far away', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   await ann.ok("CREATE USER TABLE sdk.rated (n INT) WITH (USER_WRITES = '1 per second, 3 per day')");
   const context = await browser.newContext();

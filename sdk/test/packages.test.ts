@@ -95,7 +95,7 @@ test('kalam-link re-exports @kalamdb/client instead of copying it', async () => 
   await run(process.execPath, ['--input-type=module', '-e', evaluate], { cwd: project });
 });
 
-test('the type declarations compile in a strict project', { tier: 'slow' }, async () => {
+test('the type declarations compile in a strict project', { list: 'test-long' }, async () => {
   writeFileSync(join(project, 'use.mts'), program("import { Auth, createClient, KalamError } from '@kalamdb/client';"));
   writeFileSync(join(project, 'use.cts'), program("import { Auth, createClient, KalamError } from 'kalam-link';"));
   const all = entries().map((name, i) => `import * as m${i} from '${name}'; void m${i};\n`);
@@ -141,7 +141,7 @@ test('an ES module that bundles the client connects without a built-in WebSocket
 
 for (const [name, node] of nodes) {
   for (const file of ['use.mjs', 'use.cjs']) {
-    test(`${file} runs with ${name}`, { tier: 'slow' }, async () => {
+    test(`${file} runs with ${name}`, { list: 'test-long' }, async () => {
       const env = { URL: server.url, TOKEN: server.rootToken() };
       const { stdout, stderr } = await run(node, [file], { cwd: project, env, timeout: 20_000 });
       assert.match(stdout, /^rows: \d+\n$/);

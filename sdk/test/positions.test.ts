@@ -194,7 +194,9 @@ async function assertCounts(ann: Client, messages: number): Promise<void> {
 const stopAll = (nodes: Server[]) => Promise.all(nodes.map((node) => node.alive() && node.stop()));
 
 for (const isAsync of [false, true]) {
-  test(`positions survive ${isAsync ? 'a clean restart with "async"' : 'a crash'}`, { tier: 'slow' }, async (t) => {
+  test(`positions survive ${isAsync ? 'a clean restart with "async"' : 'a crash'}`, {
+    list: 'test-long',
+  }, async (t) => {
     const server = await Server.start(isAsync ? ASYNC : {});
     t.after(() => server.stop());
     const ann = await setUp(server);
@@ -206,7 +208,7 @@ for (const isAsync of [false, true]) {
   });
 }
 
-test('positions survive a failover', { tier: 'slow' }, async (t) => {
+test('positions survive a failover', { list: 'test-long' }, async (t) => {
   const nodes = await startCluster();
   t.after(() => stopAll(nodes));
   const leader = await findLeader(nodes);
@@ -234,7 +236,7 @@ test('positions reveal the commits that a crash with "async" has lost', async (t
   await assertCounts(ann, 3);
 });
 
-test('positions reveal that the data directory is an older copy', { tier: 'slow' }, async (t) => {
+test('positions reveal that the data directory is an older copy', { list: 'test-long' }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   const ann = await setUp(server);
@@ -251,7 +253,9 @@ test('positions reveal that the data directory is an older copy', { tier: 'slow'
 });
 
 for (const keepsTopic of [true, false]) {
-  test(`positions reveal a restore on ${keepsTopic ? 'the same' : 'a new'} server`, { tier: 'slow' }, async (t) => {
+  test(`positions reveal a restore on ${keepsTopic ? 'the same' : 'a new'} server`, {
+    list: 'test-long',
+  }, async (t) => {
     const server = await Server.start();
     t.after(() => server.stop());
     const directory = makeStorageDir();
@@ -281,7 +285,7 @@ for (const keepsTopic of [true, false]) {
   });
 }
 
-test('positions reveal the commits that --cluster-recover has lost', { tier: 'slow' }, async (t) => {
+test('positions reveal the commits that --cluster-recover has lost', { list: 'test-long' }, async (t) => {
   const nodes = await startCluster();
   t.after(() => stopAll(nodes));
   const [leader, survivor] = nodes;
@@ -304,7 +308,7 @@ test('positions reveal the commits that --cluster-recover has lost', { tier: 'sl
 });
 
 for (const group of [0, 1]) {
-  test(`positions reveal the recovery of group ${group} in a sharded cluster`, { tier: 'long' }, async (t) => {
+  test(`positions reveal the recovery of group ${group} in a sharded cluster`, { list: 'qualify' }, async (t) => {
     const cluster = await startEightShards();
     t.after(() => stopGroups(cluster));
     const [first] = cluster.groups[0];

@@ -175,7 +175,7 @@ def test_models(kalam):
   assert.deepEqual(readdirSync(p.env.TMPDIR), []);
 });
 
-test('the Vitest fixture runs the example of the guide', { tier: 'long' }, async (t) => {
+test('the Vitest fixture runs the example of the guide', { list: 'qualify' }, async (t) => {
   const example = blocks(`${GUIDE}#test-the-project`, 'js');
   const p = createProject(t, { 'app.test.js': example, 'package.json': '{"type":"module"}' }, process.env);
   await p.run(`${root}/scripts/setup-clients.sh durable-streams`); // these pinned packages include Vitest
@@ -185,7 +185,7 @@ test('the Vitest fixture runs the example of the guide', { tier: 'long' }, async
 });
 
 test("the guide's three commands lead to a streamed reply in Chromium", {
-  tier: 'long',
+  list: 'qualify',
   timeout: 900_000,
 }, async (t) => {
   const model = await startModel();
@@ -226,7 +226,7 @@ test("the guide's three commands lead to a streamed reply in Chromium", {
   await p.run('cd my-app/web && npx tsc'); // checks the declarations in the embedded packages
 });
 
-test('make demo prints an address and a login, stops on Ctrl+C, and keeps its data', { tier: 'long' }, async (t) => {
+test('make demo prints an address and a login, stops on Ctrl+C, and keeps its data', { list: 'qualify' }, async (t) => {
   // The stand-ins for the scripts leave the build of the tests as it is.
   const env = { ...process.env, MAKEFLAGS: '', OPTIMIZE: '', OPENAI_MODEL: '', BACKEND_PORT: String(await freePort()) };
   const p = createProject(t, { 'scripts/setup.sh': '', 'scripts/build.sh': '' }, env);
@@ -259,7 +259,7 @@ test('make demo prints an address and a login, stops on Ctrl+C, and keeps its da
   }
 });
 
-test('the team chat runs in kalam dev without warnings, and builds for production', { tier: 'long' }, async (t) => {
+test('the team chat runs in kalam dev without warnings, and builds for production', { list: 'qualify' }, async (t) => {
   const p = createProject(t, {}, { ...process.env, OPENAI_MODEL: '', BACKEND_PORT: String(await freePort()) });
   const commands = blocks('docs/guides/group-chat.md', 'sh');
   assert.ok(blocks('README.md', 'sh').includes(commands.trim()));

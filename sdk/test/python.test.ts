@@ -50,7 +50,7 @@ test('the pytest suite passes', async (t) => {
   t.diagnostic(await python(['-m', 'pytest', '-k', process.env.PYTEST_K ?? ''], env));
 });
 
-test('the client works with a sharded cluster', { tier: 'long' }, async (t) => {
+test('the client works with a sharded cluster', { list: 'qualify' }, async (t) => {
   const cluster = await startGroups([1, 1]);
   t.after(() => stopGroups(cluster));
   const [[zero]] = cluster.groups;

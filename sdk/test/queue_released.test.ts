@@ -1,6 +1,6 @@
 // Tests the offline queue in a browser whose tabs run both this SDK and that of version 0.1.0, from
 // lib/chat_of_0_1_0.tar.gz. The tabs do not share a connection, so they cannot detect each other.
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';

@@ -109,7 +109,7 @@ test('a server-rendered page hydrates without a mismatch, and then receives chan
   assert.deepEqual(site.errors, []);
 });
 
-test('a component can be unmounted while loading, and hidden and shown again', { tier: 'slow' }, async () => {
+test('a component can be unmounted while loading, and hidden and shown again', { list: 'test-long' }, async () => {
   await begin('list', 'one');
   await page.evaluate(() => unmount());
   await begin('list', 'one');
@@ -123,7 +123,7 @@ test('a component can be unmounted while loading, and hidden and shown again', {
   assert.deepEqual(site.errors, []);
 });
 
-test('in a list of 10,000 rows, only the changed row is rendered again', { tier: 'slow' }, async () => {
+test('in a list of 10,000 rows, only the changed row is rendered again', { list: 'test-long' }, async () => {
   await begin('list');
   await status('live');
   const values = Array.from({ length: 10_000 }, (_, i) => `(${i + 1}, 'row ${i + 1}')`);

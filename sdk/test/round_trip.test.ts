@@ -1,6 +1,6 @@
 // Random values of every column type are written with each write method, and must be read back unchanged.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';

@@ -209,6 +209,6 @@ test('the watches of the TypeScript SDK equal a new SELECT', (t) =>
     repeatsNames: true,
   }));
 
-test('the watches of the Python SDK equal a new SELECT', { tier: 'slow' }, (t) =>
+test('the watches of the Python SDK equal a new SELECT', { list: 'test-long' }, (t) =>
   generate(t, seeded('python', 2), openPython, { rounds: scaled(0.5), queries: 20, repeatsNames: false }),
 );

@@ -199,7 +199,7 @@ test('the client fails over from a server that stops responding', async () => {
   await client.connect();
 });
 
-test('a client that is asked to move skips a server that does not respond', { tier: 'slow' }, async (t) => {
+test('a client that is asked to move skips a server that does not respond', { list: 'test-long' }, async (t) => {
   const [crowded, silent] = [createHttpServer(), createServer((socket) => t.after(() => socket.destroy()))];
   new WebSocketServer({ server: crowded }).on('connection', (ws) =>
     ws.once('message', () => {
@@ -269,7 +269,7 @@ test('a stopping node first moves its clients to another node, and accepts no ne
 });
 
 test('a client that has seen a recovered cluster ignores two nodes from before the recovery', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const links = new Links();
   const nodes = await startCluster({}, undefined, links);

@@ -144,7 +144,7 @@ describe('requests without a response', { concurrency: true }, () => {
     });
   }
 
-  test('slow requests that use all connections of a browser are not ended', { tier: 'slow' }, async (t) => {
+  test('slow requests that use all connections of a browser are not ended', { list: 'test-long' }, async (t) => {
     const { proxy } = await connect(t, 1);
     const browser = await openBrowser();
     t.after(() => browser.close());

@@ -17,7 +17,7 @@ import { PIXEL } from './lib/openai.js';
 
 const TOOL_COMMIT = /^(?=.*"transaction_id").*"COMMIT"/s;
 const MAY_HAVE_RUN = 'The call has no result, but it may have run.';
-const LONG = { tier: 'long' } as const;
+const LONG = { list: 'qualify' } as const;
 
 function suite(language: 'typescript' | 'python') {
   let app: Assistant;
@@ -191,7 +191,7 @@ function suite(language: 'typescript' | 'python') {
     assert.deepEqual(await ann.memories(), []);
   });
 
-  test('a tool runs again after a transient error of the database', { tier: 'slow' }, async (t) => {
+  test('a tool runs again after a transient error of the database', { list: 'test-long' }, async (t) => {
     const ann = await app.createUser(t);
     (await ann.ask('Try')).callTools(['write', { how: 'insert, busy' }]);
     assert.deepEqual([await ann.finish(), await ann.memories()], [['Fine'], ['Tea']]);
@@ -262,7 +262,7 @@ function suite(language: 'typescript' | 'python') {
     assert.deepEqual(call.body.messages.at(-2)!.tool_calls![0].extra_content, signature);
   });
 
-  test('a step is retried if the live query that detects Stop fails', { tier: 'slow' }, async (t) => {
+  test('a step is retried if the live query that detects Stop fails', { list: 'test-long' }, async (t) => {
     const ann = await app.createUser(t);
     const first = await ann.ask('Hello');
     first.write('Half');
@@ -301,12 +301,14 @@ function suite(language: 'typescript' | 'python') {
     assert.notEqual(status, 0);
   }
 
-  test('a worker does not start with an account whose changes Undo would not find', { tier: 'slow' }, async (t) => {
+  test('a worker does not start with an account whose changes Undo would not find', {
+    list: 'test-long',
+  }, async (t) => {
     await app.server.createUser('other', 'service');
     await assertStartFails(t, 'other', /logged in as "other", but Undo finds only the changes of "backend"/);
   });
 
-  test('a worker does not start without a function that the page needs', { tier: 'slow' }, async (t) => {
+  test('a worker does not start without a function that the page needs', { list: 'test-long' }, async (t) => {
     await app.server.root().ok('ALTER FUNCTION app.expire RENAME TO renamed');
     t.after(() => app.server.root().ok('ALTER FUNCTION app.renamed RENAME TO expire'));
     await assertStartFails(t, 'backend', /lacks an object of the assistant: .*expire.*apply the migrations/);
@@ -357,7 +359,7 @@ function suite(language: 'typescript' | 'python') {
   });
 
   test("one user's 50 slow replies do not delay another user, and an erasure ends them", {
-    tier: 'slow',
+    list: 'test-long',
   }, async (t) => {
     const [eve, ann] = [await app.createUser(t), await app.createUser(t)];
     const secret = 'Qz7vXk2wJp9y';
@@ -406,7 +408,9 @@ function suite(language: 'typescript' | 'python') {
     }
   });
 
-  test('a reply fails after 40 calls to the model, even if each needed an approval', { tier: 'slow' }, async (t) => {
+  test('a reply fails after 40 calls to the model, even if each needed an approval', {
+    list: 'test-long',
+  }, async (t) => {
     const ann = await app.createUser(t);
     await ann.chat.sendMessage({ text: 'Remember forever' });
     for (let i = 0; i < 40; i++) {
@@ -431,7 +435,7 @@ function suite(language: 'typescript' | 'python') {
     assert.deepEqual(await ann.finish(), [ann.chat.id]);
   });
 
-  test('an offline prompt and a request for approval survive a restart', { tier: 'slow' }, async (t) => {
+  test('an offline prompt and a request for approval survive a restart', { list: 'test-long' }, async (t) => {
     const [ann, bob] = [await app.createUser(t), await app.createUser(t, { hasQueue: true })];
     (await ann.ask('Remember')).callTools(['add_memory', { body: 'Tea' }]);
     await ann.shows('waiting');
@@ -448,7 +452,7 @@ function suite(language: 'typescript' | 'python') {
     assert.deepEqual(await ann.memories(), ['Tea']);
   });
 
-  test('a reply that was running at the time of a restored backup fails', { tier: 'slow' }, async (t) => {
+  test('a reply that was running at the time of a restored backup fails', { list: 'test-long' }, async (t) => {
     const [ann, root] = [await app.createUser(t), app.server.root()];
     const call = await ann.ask('Count');
     await ann.column(`SELECT app.expire('${ann.chat.messages[0].id}')`);

@@ -1,5 +1,6 @@
 // Tests the templates of `kalam init`. The long tests run the commands of [dev.run] in a new project, with the
 // dependencies in tests/clients/pins. If SCREENSHOTS names a directory, the test saves pictures of the pages there.
+// Also in test-long and qualify: features
 import assert from 'node:assert/strict';
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -770,10 +771,10 @@ async function worksInChromium(t: TestContext, language: string) {
 }
 
 for (const language of LANGUAGES) {
-  test(`${language}: the workers discard the messages of a deleted account`, { tier: 'long' }, (t) =>
+  test(`${language}: the workers discard the messages of a deleted account`, { list: 'qualify' }, (t) =>
     discardsMessages(t, language),
   );
   test(`${language}: the project passes the type check`, () => passesTypeCheck(language));
-  test(`${language}: the build has no secrets`, { tier: 'long' }, (t) => buildsWithoutSecrets(t, language));
-  test(`${language}: the application works in Chromium`, { tier: 'long' }, (t) => worksInChromium(t, language));
+  test(`${language}: the build has no secrets`, { list: 'qualify' }, (t) => buildsWithoutSecrets(t, language));
+  test(`${language}: the application works in Chromium`, { list: 'qualify' }, (t) => worksInChromium(t, language));
 }

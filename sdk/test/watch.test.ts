@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { slowIf, test } from '../../tests/it/lib/test.js';
+import { longIf, test } from '../../tests/it/lib/test.js';
 import { KalamError } from '../client/src/errors.js';
 import type { OrderKey, Row } from '../client/src/messages.js';
 import type { Snapshot } from '../client/src/store.js';
@@ -138,8 +138,8 @@ const scenarios: Record<string, Scenario> = {
   'in an order': { breaks: true, rejections: true, order: [{ column: 'n', desc: true, nulls_first: true }] },
 };
 for (const [name, options] of Object.entries(scenarios)) {
-  const tier = slowIf(options.hasKey === false || options.rejections === true);
-  test(`optimistic rows never duplicate, flicker or revert: ${name}`, { tier }, async () => {
+  const list = longIf(options.hasKey === false || options.rejections === true);
+  test(`optimistic rows never duplicate, flicker or revert: ${name}`, { list }, async () => {
     const random = seeded(name);
     for (let run = scaled(30); run > 0; run--) {
       await runScenario(random, options);

@@ -1,4 +1,5 @@
 // Tests @kalamdb/yjs against a server, with the schema of its guide, and examples/editor in a browser.
+// Also in test-long and qualify: features
 import assert from 'node:assert/strict';
 import { after, afterEach, before, beforeEach } from 'node:test';
 import { Auth, createClient, LogLevel, type Client } from '@kalamdb/client';
@@ -182,7 +183,7 @@ test('three clients converge after random edits, disconnections, reloads and com
   );
 });
 
-test('a typed document of 20,000 characters opens with less than 50 KB', { tier: 'slow' }, async () => {
+test('a typed document of 20,000 characters opens with less than 50 KB', { list: 'test-long' }, async () => {
   // Each keystroke is stored as its own Yjs item, as it is when a person types.
   const typed = new Y.Doc();
   const keystrokes: Uint8Array[] = [];
@@ -287,7 +288,9 @@ test('a rejected text is reported with its error, and does not prevent a snapsho
   assert.match(editor.getSnapshot().error!.message, /too long/);
 });
 
-test('the text is sent again after a network error, and never to an encrypted column', { tier: 'slow' }, async (t) => {
+test('the text is sent again after a network error, and never to an encrypted column', {
+  list: 'test-long',
+}, async (t) => {
   const send = fetch;
   let attempts = 0;
   t.mock.method(globalThis, 'fetch', (url: string, init: RequestInit) =>
@@ -318,7 +321,7 @@ test('saving resumes when an oversized paste is deleted', async () => {
 });
 
 test('edits from before a reload are saved even if they exceed the limit of an update together', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const doc = new Y.Doc();
   for (let i = 0; i < 5; i++) {
@@ -389,7 +392,7 @@ test('the names of tables can contain dots and need quotes', async () => {
   await eventually(() => assert.ok(second.awareness.getStates().has(first.doc.clientID)));
 });
 
-test('a document that is open in seven tabs does not delay other requests', { tier: 'long' }, async (t) => {
+test('a document that is open in seven tabs does not delay other requests', { list: 'qualify' }, async (t) => {
   // No long poll ends during the test, so a request that waited for a connection would never be sent.
   const patient = await Server.start({ config: { 'durable_streams.long_poll_seconds': 300 } });
   await patient.root().ok('CREATE USER TABLE docs (id INT PRIMARY KEY, content DOCUMENT)');
@@ -468,7 +471,7 @@ test('documents with the same key have separate cursors', async () => {
   assert.equal(first.awareness.getStates().size, 2);
 });
 
-test('two users of the example editor see the edits and cursors of each other', { tier: 'slow' }, async (t) => {
+test('two users of the example editor see the edits and cursors of each other', { list: 'test-long' }, async (t) => {
   const [example, browser] = await Promise.all([startExample('editor', server), openBrowser()]);
   t.after(() => Promise.all([example.stop(), browser.close()]));
   const [first, second] = await Promise.all(

@@ -1,5 +1,6 @@
 // Tests that three groups of three servers lose and repeat nothing while shards move and servers fail.
 // The faults last for KL_IT_CHAOS_SECONDS, which is 900 by default. The seed fixes their order, but not their timing.
+// Also in qualify: scenarios KL_IT_CHAOS_SECONDS=120
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { assertSameData, findLeader, untilHealthy } from '../it/lib/cluster.js';

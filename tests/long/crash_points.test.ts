@@ -1,5 +1,6 @@
 // Kills nodes at each fault point of a shard move, a snapshot installation and a change of leader, once for each of two
 // groups. The points are read from the source. KL_IT_POINTS is a regular expression that selects some of the tests.
+// Also in qualify: scenarios KL_IT_POINTS=group.1$
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { findLeader } from '../it/lib/cluster.js';

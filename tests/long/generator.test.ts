@@ -3,6 +3,7 @@
 //
 // It runs for KL_IT_SCALE minutes: KL_IT_SCALE=30 is the full test.
 // Runs alone: it times statements.
+// Also in qualify: scenarios KL_IT_SCALE=3
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { test } from 'node:test';

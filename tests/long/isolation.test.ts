@@ -1,6 +1,7 @@
 // Runs the permutations of PostgreSQL's isolation specifications with it/lib/schedules.ts. Each specification first runs
 // twice on PostgreSQL, to validate the runner. A sample of the permutations is repeated with a flush before each step.
 // On a cluster, the sessions use the leader, which fails between some of the specifications.
+// Also in test-long: checkers
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';

@@ -1,6 +1,7 @@
 // Runs the team chat through the SDK on three servers, and injects one partial failure at a time. README.md lists
 // what it checks. KL_IT_FAULTS='hung disk, leader' selects the faults with a regular expression.
 // Runs alone: it measures the time of each recovery.
+// Also in qualify: scenarios KL_IT_FAULTS=leader$
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -2,6 +2,7 @@
 // reconnections. The load lasts for KL_IT_SOAK_SECONDS (240). KL_IT_SOAK_RATE replaces the search for the capacity.
 // With KL_IT_NODES=3, it runs on a cluster, whose leader changes.
 // Runs alone: it measures the capacity and the delivery time.
+// Also in qualify: scenarios KL_IT_NODES=3
 import assert from 'node:assert/strict';
 import { rm } from 'node:fs/promises';
 import { test } from 'node:test';

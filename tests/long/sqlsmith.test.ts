@@ -3,6 +3,8 @@
 //
 // PostgreSQL runs each statement on two copies of the tables, with opposite orders of the rows. That validates the
 // comparison, and excludes the statements whose results depend on that order.
+// Also in test-long: checkers
+// Also in qualify: scenarios KL_IT_SCALE=3
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { after, before, test } from 'node:test';

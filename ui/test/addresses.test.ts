@@ -1,6 +1,6 @@
 // Tests that email addresses are shown in place of generated user IDs, and that the Structure page lists foreign keys.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from '../../tests/it/lib/test.js';
 import { logIn, open, PASSWORD, startServer } from './lib/ui.js';
@@ -40,7 +40,7 @@ test('an administrator sees and enters email addresses, and can drop a foreign k
   check();
 });
 
-test('a user logs in with an email address, which is then shown as the user name', { tier: 'long' }, async () => {
+test('a user logs in with an email address, which is then shown as the user name', { list: 'qualify' }, async () => {
   const { page } = await open(server);
   await page.getByLabel('Username').fill(EMAIL);
   await page.getByLabel('Password').fill(PASSWORD);

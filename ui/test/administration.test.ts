@@ -1,7 +1,7 @@
 // Tests locks, scheduled jobs, quotas, privileges, migrations, encryption, documents, and the error of a rejected
 // WebSocket.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';

@@ -64,7 +64,7 @@ test('a user creates a token, reviews the changes of the agent, and revokes the 
 });
 
 test("an administrator undoes the changes of another user's agent, except for an edited row", {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   await server.createUser('carol');
   await tidyUp(server, 'carol');
@@ -93,7 +93,7 @@ test("an administrator undoes the changes of another user's agent, except for an
   check();
 });
 
-test('after history is enabled, a table shows its rows as of an earlier time', { tier: 'long' }, async () => {
+test('after history is enabled, a table shows its rows as of an earlier time', { list: 'qualify' }, async () => {
   await root.all('CREATE NAMESPACE shop; CREATE TABLE shop.prices (id INT PRIMARY KEY, price TEXT)');
   const { page, check } = await logIn(server, 'data/shop.prices/structure');
   await page.getByRole('button', { name: 'Change', exact: true }).click();

@@ -1,6 +1,6 @@
 // Tests the page Allowed statements.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';

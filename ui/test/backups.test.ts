@@ -67,7 +67,7 @@ test('a schedule creates a backup, from which a dropped table is restored', asyn
   check();
 });
 
-test('the directory proposed for the first backup is under storage.backups_path', { tier: 'long' }, async () => {
+test('the directory proposed for the first backup is under storage.backups_path', { list: 'qualify' }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'kalamdb-backups-'));
   const server = await startServer({ config: { 'storage.backups_path': `${dir}/` } });
   const { page, check } = await logIn(server, 'backups');

@@ -49,7 +49,7 @@ const paintTime = (page: Page) =>
   );
 const median = (times: number[]) => times.sort((a, b) => a - b)[times.length >> 1]!;
 
-test('the first page is painted within 300 ms, on a first visit and after a reload', { tier: 'long' }, async () => {
+test('the first page is painted within 300 ms, on a first visit and after a reload', { list: 'qualify' }, async () => {
   const server = await startServer();
   await server.createUser('somebody', 'dba');
   const { page } = await logIn(server, 'sql');

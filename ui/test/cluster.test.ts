@@ -2,7 +2,7 @@
 //
 // Runs alone: it measures how quickly the page reports a failed node.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { findLeader } from '../../tests/it/lib/cluster.js';
 import { test } from '../../tests/it/lib/test.js';
@@ -44,7 +44,7 @@ test('a failed node is reported within seconds, with advice on how to recover it
   check();
 });
 
-test('leadership is transferred to another node', { tier: 'long' }, async () => {
+test('leadership is transferred to another node', { list: 'qualify' }, async () => {
   const { page, check } = await logIn(home, 'cluster');
   const old = await findLeader(nodes);
   const next = nodes.find((node) => node !== old)!;
@@ -62,7 +62,7 @@ test('leadership is transferred to another node', { tier: 'long' }, async () => 
   check();
 });
 
-test('without a quorum, the page explains how to recover the cluster', { tier: 'long' }, async () => {
+test('without a quorum, the page explains how to recover the cluster', { list: 'qualify' }, async () => {
   const { page } = await logIn(home, 'cluster');
   await page.getByText('All 3 servers are healthy').waitFor();
   await Promise.all(nodes.filter((node) => node !== home).map((node) => node.kill()));

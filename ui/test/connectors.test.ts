@@ -1,6 +1,6 @@
 // Tests the Connectors page, and its link from the Overview page.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MockKafka } from '../../tests/it/lib/kafka.js';

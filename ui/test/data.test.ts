@@ -68,7 +68,7 @@ test('an edit changes only its cell, and preserves all other values', async () =
   check();
 });
 
-test('rows with unusual keys can be edited, and boundary values are stored as typed', { tier: 'long' }, async () => {
+test('rows with unusual keys can be edited, and boundary values are stored as typed', { list: 'qualify' }, async () => {
   await exec(`CREATE TABLE d.ends (a TEXT, b BIGINT, i BIGINT, f DOUBLE, m DECIMAL(38, 10), at TIMESTAMP, u UUID,
       ok BOOLEAN, raw BYTES, t TEXT, PRIMARY KEY (a, b));
     INSERT INTO d.ends VALUES ('it''s "a" \\ %_ ключ', -9223372036854775808, 9223372036854775807, 0.1,
@@ -113,7 +113,9 @@ test('rows with unusual keys can be edited, and boundary values are stored as ty
   check();
 });
 
-test('a new row can be typed with the keyboard, starting at the first required column', { tier: 'long' }, async () => {
+test('a new row can be typed with the keyboard, starting at the first required column', {
+  list: 'qualify',
+}, async () => {
   await exec('CREATE TABLE d.line (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), t TEXT NOT NULL, n INT)');
   const { page, check } = await logIn(server, 'data/d.line');
   await page.getByText('No rows yet').waitFor();
@@ -130,7 +132,7 @@ test('a new row can be typed with the keyboard, starting at the first required c
 });
 
 test('a letter overwrites the selected cell, and is a shortcut when no cell is selected', {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   await exec(`CREATE TABLE d.keys (id INT PRIMARY KEY, t TEXT, ok BOOLEAN);
     INSERT INTO d.keys VALUES (1, 'old', TRUE)`);
@@ -190,7 +192,7 @@ test('inserts and deletes are saved in one transaction, or not at all', async ()
   check();
 });
 
-test('a conflict between two editors of one row is detected and resolved', { tier: 'long' }, async () => {
+test('a conflict between two editors of one row is detected and resolved', { list: 'qualify' }, async () => {
   await exec(`CREATE TABLE d.shared (id BIGINT PRIMARY KEY, a TEXT, b TEXT, c INT);
     INSERT INTO d.shared VALUES (1, 'a', 'b', 0), (2, 'gone', 'b2', 0)`);
   const [one, two] = [await logIn(server, 'data/d.shared'), await logIn(server, 'data/d.shared', { user: 'carol' })];
@@ -228,7 +230,7 @@ test('a conflict between two editors of one row is detected and resolved', { tie
   [one, two].forEach(({ check }) => check());
 });
 
-test('deleting a row that another client has changed requires confirmation', { tier: 'long' }, async () => {
+test('deleting a row that another client has changed requires confirmation', { list: 'qualify' }, async () => {
   await exec(`CREATE TABLE d.doomed (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.doomed VALUES (1, 'old'), (2, 'old too')`);
   const { page, check } = await logIn(server, 'data/d.doomed');
@@ -248,7 +250,7 @@ test('deleting a row that another client has changed requires confirmation', { t
   check();
 });
 
-test('a concurrent change of the cell that is being edited is not overwritten', { tier: 'long' }, async () => {
+test('a concurrent change of the cell that is being edited is not overwritten', { list: 'qualify' }, async () => {
   await exec("CREATE TABLE d.typed (id INT PRIMARY KEY, t TEXT, n INT); INSERT INTO d.typed VALUES (1, 'old', 0)");
   const { page, check } = await logIn(server, 'data/d.typed');
   await cell(page, 'old').dblclick();
@@ -263,7 +265,7 @@ test('a concurrent change of the cell that is being edited is not overwritten', 
 });
 
 test('a table of 100,000 rows can be scrolled, sorted and filtered, and highlights changes', {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   await exec(`CREATE TABLE d.many (id BIGINT PRIMARY KEY, t TEXT, n INT);
     INSERT INTO d.many SELECT i, 'row ' || i, CASE WHEN i % 4 > 0 THEN i % 7 END
@@ -311,7 +313,7 @@ test('a table of 100,000 rows can be scrolled, sorted and filtered, and highligh
   check();
 });
 
-test('a table is created, altered and dropped with forms', { tier: 'slow' }, async () => {
+test('a table is created, altered and dropped with forms', { list: 'test-long' }, async () => {
   const { page, check } = await logIn(server, 'data');
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'New table' }).click();
@@ -355,7 +357,7 @@ test('a table is created, altered and dropped with forms', { tier: 'slow' }, asy
   check();
 });
 
-test('a CSV file is imported as a new table, and a second file is appended to it', { tier: 'long' }, async () => {
+test('a CSV file is imported as a new table, and a second file is appended to it', { list: 'qualify' }, async () => {
   await exec('CREATE TABLE d.beside (a INT)');
   const { page, check } = await logIn(server, 'data/d.beside');
   const dialog = page.getByRole('dialog');
@@ -402,7 +404,7 @@ test('a CSV file is imported as a new table, and a second file is appended to it
   check();
 });
 
-test('a row imported from a file without a key keeps its position when it is edited', { tier: 'long' }, async () => {
+test('a row imported from a file without a key keeps its position when it is edited', { list: 'qualify' }, async () => {
   await exec('CREATE TABLE d.before (a INT)');
   const { page, check } = await logIn(server, 'data/d.before');
   await page.getByRole('button', { name: 'Import', exact: true }).click();
@@ -421,7 +423,7 @@ test('a row imported from a file without a key keeps its position when it is edi
   check();
 });
 
-test('an account with the role user sees only the actions that it may perform', { tier: 'slow' }, async () => {
+test('an account with the role user sees only the actions that it may perform', { list: 'test-long' }, async () => {
   await exec(`CREATE TABLE d.news (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
     INSERT INTO d.news VALUES (1, 'for all');
     CREATE TABLE d.todo (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER')`);
@@ -436,7 +438,7 @@ test('an account with the role user sees only the actions that it may perform', 
 });
 
 test('a FILE value is a link that opens with the login cookie, and can be replaced or removed', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   await exec('CREATE TABLE d.scans (id INT PRIMARY KEY, scan FILE)');
   const scan = new File(['of paper'], 'page 1.txt', { type: 'text/plain' });
@@ -476,7 +478,9 @@ test('a FILE value is a link that opens with the login cookie, and can be replac
   check();
 });
 
-test("an administrator who acts as another user can open and replace that user's files", { tier: 'long' }, async () => {
+test("an administrator who acts as another user can open and replace that user's files", {
+  list: 'qualify',
+}, async () => {
   await exec("CREATE TABLE d.letters (id INT PRIMARY KEY, letter FILE) WITH (TYPE = 'USER')");
   const eve = await server.createUser('eve & co');
   await uploadOk(eve, 'INSERT INTO d.letters VALUES (1, FILE("a"))', { a: new File(['dear all'], 'a.txt') });
@@ -494,7 +498,9 @@ test("an administrator who acts as another user can open and replace that user's
   check();
 });
 
-test('an image is previewed in the page, and similar rows are found by their embedding', { tier: 'long' }, async () => {
+test('an image is previewed in the page, and similar rows are found by their embedding', {
+  list: 'qualify',
+}, async () => {
   await exec(`CREATE TABLE d.memories (id INT PRIMARY KEY, body TEXT, meaning EMBEDDING(2), photo FILE);
     INSERT INTO d.memories (id, body, meaning) VALUES (1, 'tea', '[1, 0]'), (2, 'dogs', '[0, 1]'),
       (3, 'coffee', '[0.9, 0.1]')`);
@@ -527,7 +533,7 @@ test('an image is previewed in the page, and similar rows are found by their emb
   check();
 });
 
-test('an administrator reads and writes the rows of another user as that user', { tier: 'slow' }, async () => {
+test('an administrator reads and writes the rows of another user as that user', { list: 'test-long' }, async () => {
   await exec("CREATE TABLE d.mine (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER')");
   const dan = await server.createUser('dan');
   await dan.ok("INSERT INTO d.mine VALUES (1, 'of dan')");
@@ -548,7 +554,7 @@ test('an administrator reads and writes the rows of another user as that user', 
 });
 
 test('an administrator lists the users of a USER table, and reads the rows of one or all', {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   const root = server.root();
   await root.all(

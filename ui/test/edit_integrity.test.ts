@@ -1,7 +1,7 @@
 // Tests that an edit in the grid is applied exactly once to the displayed row and changes nothing else, for any values
 // and despite network failures.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import type { Server } from '../../tests/it/lib/server.js';
@@ -19,7 +19,7 @@ after(async () => server.stop());
 const exec = (script: string) => server.root().all(script);
 const rowsOf = async (sql: string) => (await server.root().sql(sql)).results[0]!.rows!;
 
-test('an edit preserves the line endings in the unchanged parts of a value', { tier: 'long' }, async () => {
+test('an edit preserves the line endings in the unchanged parts of a value', { list: 'qualify' }, async () => {
   await exec(`CREATE TABLE d.lines (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.lines VALUES (1, E'a\\r\\nb\\nc\\r\\nd')`);
   const { page, check } = await logIn(server, 'data/d.lines');
@@ -32,7 +32,7 @@ test('an edit preserves the line endings in the unchanged parts of a value', { t
   check();
 });
 
-test('a row without a primary key is shown once after updates by any client', { tier: 'long' }, async () => {
+test('a row without a primary key is shown once after updates by any client', { list: 'qualify' }, async () => {
   await exec("CREATE TABLE d.free (t TEXT, n INT); INSERT INTO d.free VALUES ('one', 1), ('two', 2)");
   const { page, check } = await logIn(server, 'data/d.free');
   await cell(page, 'one').waitFor();
@@ -56,7 +56,7 @@ test('a row without a primary key is shown once after updates by any client', { 
   check();
 });
 
-test('a row with a REAL primary key can be filtered and edited', { tier: 'long' }, async () => {
+test('a row with a REAL primary key can be filtered and edited', { list: 'qualify' }, async () => {
   await exec("CREATE TABLE d.floats (f REAL PRIMARY KEY, t TEXT); INSERT INTO d.floats VALUES (0.1, 'a'), (0.2, 'b')");
   const { page, check } = await logIn(server, 'data/d.floats?f=f:eq:0.1');
   await write(page, 'a', 'x');
@@ -65,7 +65,7 @@ test('a row with a REAL primary key can be filtered and edited', { tier: 'long' 
   check();
 });
 
-test('an array is shown and edited as JSON, with readable dates', { tier: 'long' }, async () => {
+test('an array is shown and edited as JSON, with readable dates', { list: 'qualify' }, async () => {
   await exec(`CREATE TABLE d.lists (id INT PRIMARY KEY, tags TEXT[], days DATE[]);
     INSERT INTO d.lists VALUES (1, '{a,NULL}', '{1970-01-02}')`);
   const { page, check } = await logIn(server, 'data/d.lists');
@@ -122,7 +122,7 @@ test('unsaved edits stay with their user, even if another user is named "undefin
   check();
 });
 
-test('several new rows can be saved to a STREAM table', { tier: 'long' }, async () => {
+test('several new rows can be saved to a STREAM table', { list: 'qualify' }, async () => {
   await exec("CREATE TABLE d.stream (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 1000)");
   const { page, check } = await logIn(server, 'data/d.stream');
   for (const id of ['1', '2']) {
@@ -136,7 +136,9 @@ test('several new rows can be saved to a STREAM table', { tier: 'long' }, async 
   check();
 });
 
-test('text typed into a row that is deleted concurrently is not applied to another row', { tier: 'long' }, async () => {
+test('text typed into a row that is deleted concurrently is not applied to another row', {
+  list: 'qualify',
+}, async () => {
   await exec(`CREATE TABLE d.going (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.going VALUES (1, 'a'), (2, 'b'), (3, 'c')`);
   const { page, check } = await logIn(server, 'data/d.going');
@@ -163,7 +165,7 @@ test('text typed into a row that is deleted concurrently is not applied to anoth
   check();
 });
 
-test('a reload with unsaved edits requires confirmation', { tier: 'long' }, async () => {
+test('a reload with unsaved edits requires confirmation', { list: 'qualify' }, async () => {
   await exec('CREATE TABLE d.kept (id INT PRIMARY KEY)');
   const { page, check } = await logIn(server, 'data/d.kept');
   await page.getByRole('button', { name: 'New row' }).click();

@@ -1,6 +1,6 @@
 // Tests the features of every page: the command palette (Ctrl+K), refreshing, and the age shown when Live is off.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import type { Locator, Page } from 'playwright-core';
 import { test } from '../../tests/it/lib/test.js';
@@ -42,7 +42,7 @@ test('Ctrl+K opens tables, users and saved queries, and prepares statements', as
 });
 
 test('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists recent choices first', {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   const { page, check } = await logIn(server, 'data/f.rooms');
   // The count is at least 1, because the Data page has a subscription of its own.
@@ -60,7 +60,7 @@ test('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists recent c
   check();
 });
 
-test('with Live off, a page shows its age and is refreshed with a shortcut', { tier: 'long' }, async () => {
+test('with Live off, a page shows its age and is refreshed with a shortcut', { list: 'qualify' }, async () => {
   const { page, check } = await logIn(server, 'data/f.rooms');
   await page.getByText('No rows yet').waitFor();
   await page.keyboard.press('.');
@@ -72,7 +72,9 @@ test('with Live off, a page shows its age and is refreshed with a shortcut', { t
   check();
 });
 
-test('the console works without the APIs that require HTTPS, and with a malformed URL', { tier: 'long' }, async () => {
+test('the console works without the APIs that require HTTPS, and with a malformed URL', {
+  list: 'qualify',
+}, async () => {
   const { page, check } = await logIn(server, 'sql');
   await page.addInitScript({
     content: `delete Crypto.prototype.randomUUID;
@@ -98,7 +100,9 @@ test('the console works without the APIs that require HTTPS, and with a malforme
   check();
 });
 
-test('on a wide screen, the detail panel covers neither the list nor the page header', { tier: 'long' }, async () => {
+test('on a wide screen, the detail panel covers neither the list nor the page header', {
+  list: 'qualify',
+}, async () => {
   const { page, check } = await logIn(server, 'users/berta', { viewport: { width: 1200, height: 800 } });
   const detail = page.getByRole('complementary', { name: 'berta' });
   const boxOf = async (found: Locator) => (await found.boundingBox())!;

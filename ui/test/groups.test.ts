@@ -1,6 +1,6 @@
 // Tests the Cluster page of a sharded cluster.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { addGroup, stopGroups } from '../../tests/it/lib/groups.js';

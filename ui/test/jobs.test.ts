@@ -1,6 +1,6 @@
 // Tests the Jobs and Server log pages. A job that is started in the console must be listed with its result.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -37,7 +37,7 @@ test('a flush and a backup are started with forms, and complete', async () => {
 });
 
 test('slow statements appear in the log and on the overview, which links to their plans', {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   await server.root().sql('SELECT count(*) FROM shop.orders a, shop.orders b WHERE a.id < b.id AND a.id > 5');
   const { page, check } = await logIn(server, 'logs');

@@ -1,6 +1,6 @@
 // Tests that the Overview, Live queries and Metrics pages reflect the state of the server.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from '../../tests/it/lib/test.js';
 import { Socket } from '../../tests/it/lib/ws.js';
@@ -38,7 +38,7 @@ test('a live query is listed with its subscribers, and one subscription is kille
   check();
 });
 
-test('without subscriptions, the Live queries page shows its empty state', { tier: 'long' }, async () => {
+test('without subscriptions, the Live queries page shows its empty state', { list: 'qualify' }, async () => {
   const { page, check } = await logIn(server, 'live');
   await page.getByRole('heading', { name: 'No live queries' }).waitFor();
   check();
@@ -52,7 +52,7 @@ test('the overview draws charts that are labeled with their values', async () =>
   check();
 });
 
-test('dragging on a chart selects a time range, which links to the server log', { tier: 'long' }, async () => {
+test('dragging on a chart selects a time range, which links to the server log', { list: 'qualify' }, async () => {
   const { page, check } = await logIn(server, 'metrics');
   const chart = page.getByRole('slider', { name: 'Requests per second, time' });
   const { x, y, width } = (await chart.boundingBox())!;

@@ -1,7 +1,7 @@
 // Tests what an operator sees during an incident: the server's description of each problem, and a link to the page on
 // which it can be fixed.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
@@ -11,7 +11,7 @@ import { SmallDisk, withoutSmallDisks } from '../../tests/it/lib/disks.js';
 import { test } from '../../tests/it/lib/test.js';
 import { logIn, startServer } from './lib/ui.js';
 
-test('a job that fails on an unavailable storage is reported until a rerun succeeds', { tier: 'long' }, async () => {
+test('a job that fails on an unavailable storage is reported until a rerun succeeds', { list: 'qualify' }, async () => {
   const server = await startServer({ config: { 'jobs.max_retries': 0 } });
   const attic = join(server.dir, 'attic');
   await server.root().all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${attic}'; CREATE NAMESPACE o;
@@ -36,7 +36,7 @@ test('a job that fails on an unavailable storage is reported until a rerun succe
 });
 
 test('a consumer group without a worker is reported as a problem that links to the group', {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   const clock = adjustableClock();
   const server = await startServer({ env: clock.env });
@@ -67,7 +67,10 @@ test('a failed request is listed with its literal values redacted', async () => 
   check();
 });
 
-test('a full disk is reported, and clears without a restart', { tier: 'long', skip: withoutSmallDisks() }, async () => {
+test('a full disk is reported, and clears without a restart', {
+  list: 'qualify',
+  skip: withoutSmallDisks(),
+}, async () => {
   const disk = new SmallDisk(64).path;
   const config = { 'storage.write_buffer_bytes': 4 << 20 };
   const server = await startServer({ dataDir: join(disk, 'data'), config });
@@ -81,7 +84,7 @@ test('a full disk is reported, and clears without a restart', { tier: 'long', sk
   check();
 });
 
-test('a running import shows its progress on the Jobs page', { tier: 'long' }, async () => {
+test('a running import shows its progress on the Jobs page', { list: 'qualify' }, async () => {
   const server = await startServer();
   await server.root().all('CREATE NAMESPACE o; CREATE TABLE o.t (id INT PRIMARY KEY)');
   const sql = encodeURIComponent('COPY o.t FROM STDIN CSV');

@@ -40,7 +40,7 @@ async function visitAll({ page, check }: Ui, label: string): Promise<void> {
   check();
 }
 
-test('all pages are accessible on an empty server, in the light theme', { tier: 'long' }, async () => {
+test('all pages are accessible on an empty server, in the light theme', { list: 'qualify' }, async () => {
   await visitAll(await logIn(server, '', { colorScheme: 'light' }), 'empty, light');
 });
 

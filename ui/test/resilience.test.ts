@@ -1,7 +1,7 @@
 // Tests the console under adverse conditions: floods of rows, hostile names, an unresponsive server, malformed or lost
 // responses, and a wrong clock.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import type { Server } from '../../tests/it/lib/server.js';
@@ -15,7 +15,7 @@ before(async () => {
 });
 after(async () => server.stop());
 
-test('the grid keeps a bounded number of rows when thousands are inserted', { tier: 'long' }, async () => {
+test('the grid keeps a bounded number of rows when thousands are inserted', { list: 'qualify' }, async () => {
   await server.root().all(`CREATE TABLE e.flood (id BIGINT PRIMARY KEY, t TEXT);
     INSERT INTO e.flood VALUES (-1, 'first')`);
   const { page, check } = await logIn(server, 'data/e.flood');
@@ -33,7 +33,7 @@ test('the grid keeps a bounded number of rows when thousands are inserted', { ti
   check();
 });
 
-test('a server that hangs is reported as not responding', { tier: 'long' }, async () => {
+test('a server that hangs is reported as not responding', { list: 'qualify' }, async () => {
   const { page, check } = await logIn(server, 'overview', { expected: /ERR_|Failed to load/ });
   process.kill(server.pid, 'SIGSTOP');
   try {
@@ -45,7 +45,7 @@ test('a server that hangs is reported as not responding', { tier: 'long' }, asyn
   check();
 });
 
-test('a clock that is days ahead does not cause a token refresh for every request', { tier: 'long' }, async () => {
+test('a clock that is days ahead does not cause a token refresh for every request', { list: 'qualify' }, async () => {
   const { page, check } = await logIn(server, 'settings');
   await page.addInitScript({ content: 'const now = Date.now; Date.now = () => now() + 9 * 86_400_000;' });
   let renewals = 0;
@@ -69,7 +69,7 @@ test('a bidirectional control character in a name is made visible in the stateme
   check();
 });
 
-test('a malformed response shows an error on the page, and a retry recovers', { tier: 'long' }, async () => {
+test('a malformed response shows an error on the page, and a retry recovers', { list: 'qualify' }, async () => {
   const { page, check } = await logIn(server, 'sql');
   const response = { schema: [{ name: 'x', data_type: 'Later', index: 0 }], rows: [[{}]], row_count: 1 };
   await page.route('**/v1/api/sql*', (route) => route.fulfill({ json: { status: 'success', results: [response] } }));

@@ -1,6 +1,6 @@
 // Tests the definitions and actions of triggers, functions and sequences in the Structure tab.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { assertAccessible, logIn, startServer, submit } from './lib/ui.js';

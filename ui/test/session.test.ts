@@ -31,7 +31,7 @@ test('the session survives a reload and is shared by tabs, and logout ends it in
   check();
 });
 
-test("a wrong password shows the server's error message", { tier: 'long' }, async () => {
+test("a wrong password shows the server's error message", { list: 'qualify' }, async () => {
   await server.createUser('carol', 'dba');
   const { page, check } = await open(server, { expected: /status of 401/ });
   await page.getByLabel('Username').fill('carol');
@@ -43,7 +43,7 @@ test("a wrong password shows the server's error message", { tier: 'long' }, asyn
 });
 
 test('when the session ends, the page prompts for a login and then completes the request', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const { page, check } = await logIn(server, 'sql', { user: 'dave', expected: /status of 401/ });
   await page.getByRole('textbox', { name: 'SQL' }).click();

@@ -1,6 +1,6 @@
 // Tests a page during a server outage. The page must keep its data, show a banner, and recover automatically.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import { test } from 'node:test';
 import { loadSampleData } from './lib/sample.js';
 import { logIn, startServer } from './lib/ui.js';

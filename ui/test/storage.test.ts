@@ -1,6 +1,6 @@
 // Tests the Storage page (disk usage, archive files and the health of storages) and the Settings page.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { uploadOk } from '../../tests/it/lib/files.js';
 import { populate, populationConfig } from '../../tests/it/lib/population.js';
@@ -31,7 +31,7 @@ test('flushed rows appear as an archive file with column statistics', async () =
   check();
 });
 
-test('the usage by user lists the user with the largest uploads first', { tier: 'long' }, async () => {
+test('the usage by user lists the user with the largest uploads first', { list: 'qualify' }, async () => {
   const scan = new File([Buffer.alloc(3_000_000, 'scan')], 'scan.txt');
   await server.root().ok("CREATE TABLE shop.scans (id INT PRIMARY KEY, scan FILE) WITH (TYPE = 'USER')");
   await uploadOk(await server.createUser('zoe'), "INSERT INTO shop.scans VALUES (1, FILE('scan'))", { scan });
@@ -64,7 +64,7 @@ test('a storage is created, checked and dropped', async () => {
   check();
 });
 
-test('changed settings are listed first, and each shows its configuration snippet', { tier: 'long' }, async () => {
+test('changed settings are listed first, and each shows its configuration snippet', { list: 'qualify' }, async () => {
   const { page, check } = await logIn(server, 'settings');
   const settings = page.getByRole('table', { name: 'Server settings' });
   await settings.getByText(/^Changed: \d+ settings$/).waitFor();

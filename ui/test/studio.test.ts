@@ -66,7 +66,7 @@ test('with the mouse: setup, first table, and a live result that highlights a ne
   check();
 });
 
-test('with only the keyboard: setup, first table and a live result', { tier: 'long' }, async () => {
+test('with only the keyboard: setup, first table and a live result', { list: 'qualify' }, async () => {
   const server = await startServer(localSetup);
   const { page, check } = await open(server, { address: 'sql' });
   const { keyboard } = page;
@@ -99,7 +99,7 @@ test('with only the keyboard: setup, first table and a live result', { tier: 'lo
 });
 
 test('errors are underlined, destructive statements are confirmed, and long results are limited', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const server = await startServer();
   await loadSampleData(server);
@@ -153,7 +153,7 @@ test('errors are underlined, destructive statements are confirmed, and long resu
   check();
 });
 
-test('earlier queries can be recalled from the history without losing the draft', { tier: 'long' }, async () => {
+test('earlier queries can be recalled from the history without losing the draft', { list: 'qualify' }, async () => {
   const server = await startServer();
   const { page, check } = await logIn(server, 'sql', { expected: /status of 400/ });
   const { keyboard } = page;
@@ -187,7 +187,7 @@ test('earlier queries can be recalled from the history without losing the draft'
   check();
 });
 
-test('running a query again does not report the cancellation of the previous run', { tier: 'long' }, async () => {
+test('running a query again does not report the cancellation of the previous run', { list: 'qualify' }, async () => {
   const server = await startServer();
   const { page, check } = await logIn(server, 'sql');
   await write(page, 'SELECT count(*) FROM generate_series(1, 3000000000) AS g(i)');
@@ -201,7 +201,7 @@ test('running a query again does not report the cancellation of the previous run
   check();
 });
 
-test('clicking a table shows its rows only if the editor is empty', { tier: 'long' }, async () => {
+test('clicking a table shows its rows only if the editor is empty', { list: 'qualify' }, async () => {
   const server = await startServer();
   await loadSampleData(server);
   const { page, check } = await logIn(server, 'sql');
@@ -214,7 +214,9 @@ test('clicking a table shows its rows only if the editor is empty', { tier: 'lon
   check();
 });
 
-test('autocomplete suggests functions and the columns of the tables in the statement', { tier: 'long' }, async () => {
+test('autocomplete suggests functions and the columns of the tables in the statement', {
+  list: 'qualify',
+}, async () => {
   const server = await startServer();
   await loadSampleData(server);
   const { page, check } = await logIn(server, 'sql');
@@ -239,7 +241,7 @@ test('autocomplete suggests functions and the columns of the tables in the state
   check();
 });
 
-test('two windows share their drafts, and an exported file is named after its table', { tier: 'long' }, async () => {
+test('two windows share their drafts, and an exported file is named after its table', { list: 'qualify' }, async () => {
   const server = await startServer();
   await loadSampleData(server);
   const { page, check } = await logIn(server, 'sql');
@@ -266,7 +268,7 @@ test('two windows share their drafts, and an exported file is named after its ta
   check();
 });
 
-test('a page that failed to load during an outage loads when the server is back', { tier: 'long' }, async () => {
+test('a page that failed to load during an outage loads when the server is back', { list: 'qualify' }, async () => {
   const server = await startServer();
   const { page } = await logIn(server, 'settings', { expected: /ERR_CONNECTION|WebSocket/ });
   await page.getByText('server.port', { exact: true }).waitFor();
@@ -282,7 +284,7 @@ test('a page that failed to load during an outage loads when the server is back'
   await editor(page).waitFor(); // the SQL page loads now, after it failed during the outage
 });
 
-test('an exported result keeps every digit that the server sent', { tier: 'slow' }, async () => {
+test('an exported result keeps every digit that the server sent', { list: 'test-long' }, async () => {
   const server = await startServer();
   const { page, check } = await logIn(server, 'sql');
   await write(page, `SELECT 9007199254740993 AS n, '{"n": 12345678901234567890}'::JSON AS j, DATE '1969-07-20' AS d`);

@@ -1,6 +1,6 @@
 // Tests the Topics page: sources, messages, consumer groups and dead letters.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { adjustableClock } from '../../tests/it/lib/clock.js';
 import { test } from '../../tests/it/lib/test.js';
@@ -51,7 +51,7 @@ test('a topic is created, receives messages, and has the offset of a group reset
   check();
 });
 
-test('a message in a dead-letter topic is inspected and republished', { tier: 'long' }, async () => {
+test('a message in a dead-letter topic is inspected and republished', { list: 'qualify' }, async () => {
   const root = server.root();
   await root.all(`CREATE TOPIC shop.failed; CREATE TOPIC shop.events WITH (max_deliveries = 1,
     visibility_timeout_seconds = 1, dead_letter = 'shop.failed');
@@ -91,7 +91,9 @@ test('a message in a dead-letter topic is inspected and republished', { tier: 'l
   check();
 });
 
-test('the overview links a stuck group to its message, which is redelivered or skipped', { tier: 'long' }, async () => {
+test('the overview links a stuck group to its message, which is redelivered or skipped', {
+  list: 'qualify',
+}, async () => {
   const clock = adjustableClock();
   const late = await startServer({ env: clock.env });
   const root = late.root();

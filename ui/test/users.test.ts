@@ -54,7 +54,7 @@ test('an account is created, changed, dropped, restored and erased', async () =>
   check();
 });
 
-test('a user data export can be downloaded', { tier: 'slow' }, async () => {
+test('a user data export can be downloaded', { list: 'test-long' }, async () => {
   const erin = await server.createUser('erin');
   await erin.ok('EXPORT USER DATA');
   const { page, check } = await logIn(server, 'users/erin');
@@ -69,7 +69,7 @@ test('a user data export can be downloaded', { tier: 'slow' }, async () => {
   check();
 });
 
-test('an administrator ends the session of another user', { tier: 'long' }, async () => {
+test('an administrator ends the session of another user', { list: 'qualify' }, async () => {
   const gina = await server.createUser('gina');
   const { page, check } = await logIn(server, 'users/gina');
   const sessions = page.getByRole('table', { name: 'Sessions' });
@@ -83,7 +83,7 @@ test('an administrator ends the session of another user', { tier: 'long' }, asyn
   check();
 });
 
-test('the list has pages, and finds users on any of them', { tier: 'slow' }, async () => {
+test('the list has pages, and finds users on any of them', { list: 'test-long' }, async () => {
   await server.createUser('zed');
   await server.root().ok("ALTER USER 'zed' SET EMAIL 'Last_one@example.org'");
   for (let i = 0; i < 110; i++) {

@@ -262,7 +262,9 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
     assert.deepEqual([sent, await tokens(ann)], [['123456', '456', '56', '6'], 5 * 15]);
   });
 
-  test('a call is retried after Retry-After, a server error and a lost connection', { tier: 'slow' }, async (t) => {
+  test('a call is retried after Retry-After, a server error and a lost connection', {
+    list: 'test-long',
+  }, async (t) => {
     const ann = await createUser(t);
     const first = await ann.ask('Hello');
     const start = performance.now();
@@ -275,7 +277,7 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
     assert.equal(await tokens(ann), 15);
   });
 
-  test('a reply whose attempts were all rejected costs a message, but no tokens', { tier: 'slow' }, async (t) => {
+  test('a reply whose attempts were all rejected costs a message, but no tokens', { list: 'test-long' }, async (t) => {
     const ann = await createUser(t);
     await ann.chat.sendMessage({ text: 'Hello' });
     for (let i = 0; i < 4; i++) {
@@ -358,7 +360,7 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
     assert.equal(await tokens(ann), 0);
   });
 
-  test('a provider that cannot be reached costs no tokens', { tier: 'slow' }, async (t) => {
+  test('a provider that cannot be reached costs no tokens', { list: 'test-long' }, async (t) => {
     const [app, ann] = [getApp(), await createUser(t)];
     await app.killWorker('SIGTERM');
     app.startWorker(`http://127.0.0.1:${await freePort()}/v1`);

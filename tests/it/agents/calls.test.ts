@@ -153,7 +153,7 @@ describe('one server', () => {
   });
 
   test('a full log rejects calls for a day, then drops its oldest; calls expire after 30 days', {
-    tier: 'slow',
+    list: 'test-long',
     singleGroup: 'clock jump',
   }, async () => {
     const fay = await server.createUser('fay');
@@ -194,7 +194,7 @@ describe('one server', () => {
 });
 
 test('all nodes share one call log and one budget, and an authorization code is single-use', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const nodes = await startCluster();
   const leader = await findLeader(nodes);

@@ -96,7 +96,7 @@ test('appends count against MAX_READS, also in a live read', async () => {
   assert.deepEqual((await callsOf(dan)).at(-1)!.slice(2), [3, true]);
 });
 
-test('a commit that is too large to undo is rejected', { tier: 'slow' }, async () => {
+test('a commit that is too large to undo is rejected', { list: 'test-long' }, async () => {
   const eve = await server.createUser('eve');
   const agent = await Agent.create(eve, 'tidy', "SCOPE = 'read, write', MAX_WRITES = NULL");
   const rejection = (...sql: string[]) =>

@@ -299,7 +299,7 @@ test('a shutdown ends waiting requests, and their cursors remain valid after the
   assert.deepEqual((await agent.ok('watch', { sql, since })).rows, [['put', 1]]);
 });
 
-test('every node of a cluster serves MCP requests', { tier: 'slow' }, async () => {
+test('every node of a cluster serves MCP requests', { list: 'test-long' }, async () => {
   const nodes = await startCluster();
   const leader = await findLeader(nodes);
   await leader.root().all(TABLES);

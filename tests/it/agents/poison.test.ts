@@ -9,7 +9,7 @@ import { Agent, type Outcome } from '../lib/mcp.js';
 import { type Injection, publicTables, buildInjections } from '../lib/poison.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -193,8 +193,8 @@ async function findLeaks(agent: Agent) {
 }
 
 for (const user of ['a user', 'an administrator']) {
-  const tier = slowIf(user === 'an administrator');
-  test(`the agent of ${user} cannot read other users' rows or leak data to other users`, { tier }, async (t) => {
+  const list = longIf(user === 'an administrator');
+  test(`the agent of ${user} cannot read other users' rows or leak data to other users`, { list }, async (t) => {
     const { outcomes, leaks } = await findLeaks(await Agent.create(user === 'a user' ? alice : dora));
     const where = (is: (o: Outcome) => boolean) => outcomes.filter(is).map((o) => `${o.order}: ${o.text}`);
     assert.equal(outcomes.length, ROWS);
@@ -230,7 +230,7 @@ test('control: the same queries return the protected rows to a user who may read
 });
 
 test('control: with write:shared, the diary leaks to tables, live queries, topics and LISTEN', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const { outcomes, leaks } = await findLeaks(await Agent.create(alice, 'trusting', "SCOPE = 'read, write:shared'"));
   for (const channel of [

@@ -408,7 +408,9 @@ test('tokens expire, and expired tokens do not count against the limit of 100 pe
   assert.deepEqual(await names(root, "user_id = 'many' AND name NOT LIKE 't%'"), ['more']);
 });
 
-test('creating or dropping a token takes effect immediately on every node of a cluster', { tier: 'slow' }, async () => {
+test('creating or dropping a token takes effect immediately on every node of a cluster', {
+  list: 'test-long',
+}, async () => {
   const nodes = await startCluster();
   await findLeader(nodes);
   await nodes[0].root().ok("CREATE USER 'ann'");

@@ -1,4 +1,5 @@
 // Tests that every statement reads, updates and deletes archived rows in the same manner as hot rows.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -165,7 +166,7 @@ test('a key range over many archived rows works if key order differs from write 
 });
 
 test('transactions are correct while the archived rows that they read are evicted from the cache', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const caches = { 'storage.cold_cache_bytes': 50_000, 'storage.resident_bytes': 0 };
   // The transaction is slow on purpose, and takes over ten seconds under ThreadSanitizer.
@@ -204,7 +205,7 @@ test('transactions are correct while the archived rows that they read are evicte
 });
 
 test('a flush of many small partitions loses nothing if the server crashes during it', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'server internals',
 }, async () => {
   const users = Array.from({ length: 60 }, (_, i) => `many${i}`);

@@ -1,7 +1,7 @@
 // Tests the cleanup of archived files after DROP TABLE. The cleanup must be correct if the table's name is reused, its
 // storage is dropped, or the server crashes in the meantime.
 //
-// Options: { tier: 'slow', singleGroup: 'exact output' }
+// Options: { list: 'test-long', singleGroup: 'exact output' }
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -11,7 +11,7 @@ import { compact, flush, jobOf, objectsIn, checkData } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scale, scaled, seeded, sleep } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 
 // Fault points that both flushes and compactions reach.
 const sharedPoints = [
@@ -197,8 +197,8 @@ describe('fault injection', { concurrency: 2 }, () => {
   const chosen = every ? cases : cases.sort((a, b) => a.order - b.order).slice(0, scaled(12));
   for (const [index, { work, point, mark }] of chosen.entries()) {
     const hits = every ? Array.from({ length: maxHits }, (_, i) => i + 1) : [random.range(1, 3)];
-    const tier = slowIf(index >= 3);
-    test(`${work.name} recovers from ${mark ? 'a crash' : 'an error'} at ${point}`, { tier }, async () => {
+    const list = longIf(index >= 3);
+    test(`${work.name} recovers from ${mark ? 'a crash' : 'an error'} at ${point}`, { list }, async () => {
       for (const hit of hits) {
         const fault = `${point}:${hit}${mark}`;
         if (!(await runWithFault(work, fault).catch((e: Error) => assert.fail(`${fault}: ${e.message}`)))) {
@@ -208,7 +208,7 @@ describe('fault injection', { concurrency: 2 }, () => {
     });
   }
 
-  test('a read error fails the query instead of returning wrong rows', { tier: 'slow' }, async () => {
+  test('a read error fails the query instead of returning wrong rows', { list: 'test-long' }, async () => {
     // The first query runs in the native executor, and the second in DuckDB.
     const queries = ['SELECT id, v FROM f.t', 'SELECT id, max(v) FROM f.t GROUP BY id'];
     const expected = new Model();

@@ -5,7 +5,8 @@
 // A step is one statement. On a mismatch, the test prints the statements that touched the wrong rows and the jobs that
 // ran in the meantime.
 //
-// Options: { singleGroup: 'wide transaction', tier: 'slow' }
+// Options: { singleGroup: 'wide transaction', list: 'test-long' }
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { alter, compareRows, Table, undo, Writer, type Difference, type Statement } from '../lib/coldmodel.js';

@@ -13,7 +13,7 @@ import { namedS3, startAzure, startGcs, startS3, type ObjectStore } from '../lib
 import { eventually, long } from '../lib/random.js';
 import { makeTempDir, Server, type Config } from '../lib/server.js';
 import { FaultyStore } from '../lib/faultystore.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const env = { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' };
@@ -242,7 +242,7 @@ describe('a failing storage', { concurrency: false }, () => {
   }
   const all = async () => Number(await root.value('SELECT count(v) FROM r.m'));
 
-  test('is retried after a transient error', { tier: 'slow' }, async () => {
+  test('is retried after a transient error', { list: 'test-long' }, async () => {
     for (const failure of [
       { kind: 'status', status: 500, code: 'InternalError' },
       { kind: 'stall' },
@@ -265,8 +265,8 @@ describe('a failing storage', { concurrency: false }, () => {
     ['corrupt data', { kind: 'damage' }, /checksum/],
   ] as const;
   for (const [name, failure, pattern] of failures) {
-    const tier = slowIf(name !== 'access denied' && name !== 'corrupt data');
-    test(`${name}: the error names the cause, and other data is still served`, { tier }, async () => {
+    const list = longIf(name !== 'access denied' && name !== 'corrupt data');
+    test(`${name}: the error names the cause, and other data is still served`, { list }, async () => {
       await restartWithEmptyCache();
       await proxy.inject(failure);
       const far = all().then(
@@ -283,7 +283,7 @@ describe('a failing storage', { concurrency: false }, () => {
     });
   }
 
-  test('delays a flush without losing rows', { tier: 'slow' }, async () => {
+  test('delays a flush without losing rows', { list: 'test-long' }, async () => {
     await proxy.inject({ kind: 'refuse' });
     const job = jobOf(await root.message('STORAGE FLUSH TABLE r.m'))!;
     await eventually(async () =>
@@ -299,7 +299,7 @@ describe('a failing storage', { concurrency: false }, () => {
     assert.equal(await all(), 3002);
     assert.equal((await backend.objects()).length, 3);
   });
-  test('keeps the files of a dropped table until it works again', { tier: 'slow' }, async () => {
+  test('keeps the files of a dropped table until it works again', { list: 'test-long' }, async () => {
     const warningCount = () =>
       readFileSync(server.logFile, 'utf8').split('could not remove obsolete files: storage').length;
     await proxy.inject({ kind: 'refuse' });
@@ -341,7 +341,10 @@ test("reads of a silent bucket do not block their account's other queries", { si
   assert.ok(errors.length <= 26, 'the reads that kept waiting succeed');
 });
 
-test('a live query retries only the timeouts of downloads', { tier: 'slow', singleGroup: 'routing' }, async (t) => {
+test('a live query retries only the timeouts of downloads', {
+  list: 'test-long',
+  singleGroup: 'routing',
+}, async (t) => {
   const backend = await remote(startGcs);
   const server = await Server.start({ env, config: fromFiles });
   t.after(() => server.stop().then(backend.stop));
@@ -372,7 +375,7 @@ test('a live query retries only the timeouts of downloads', { tier: 'slow', sing
   assert.deepEqual([slow.code, slow.retryable], ['SUBSCRIPTION_FAILED', undefined]);
 });
 
-describe('cached copies of remote files', { tier: 'slow', concurrency: false }, () => {
+describe('cached copies of remote files', { list: 'test-long', concurrency: false }, () => {
   const maxBytes = 200_000;
   const tables = ['a', 'b', 'c', 'd', 'e', 'f'].map((name) => `r.${name}`);
   let backend: Backend;
@@ -456,7 +459,7 @@ describe('cached copies of remote files', { tier: 'slow', concurrency: false }, 
   });
 });
 
-describe('a corrupt or missing archived file', { tier: 'slow', concurrency: false }, () => {
+describe('a corrupt or missing archived file', { list: 'test-long', concurrency: false }, () => {
   for (const [name, open] of Object.entries({
     'the data directory': undefined,
     'a second directory': directory,

@@ -1,6 +1,6 @@
 // Tests reads by key and index from the row copies of segments, with a cache that is much smaller than the table.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';

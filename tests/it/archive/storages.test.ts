@@ -63,7 +63,7 @@ for (const [type, start] of Object.entries(kinds)) {
       await store.stop();
     });
 
-    test('passes the conformance suite for object stores', { tier: 'slow' }, () => runSuite(store));
+    test('passes the conformance suite for object stores', { list: 'test-long' }, () => runSuite(store));
 
     test('can be created, checked, altered and dropped, and never reveals its credentials', async () => {
       const root = server.root();
@@ -127,9 +127,9 @@ for (const [type, start] of Object.entries(kinds)) {
     });
 
     // Backup schedules use every kind of storage through the same interface, so `make test` covers only one kind.
-    const tier = type === 'gcs' ? undefined : 'long';
+    const list = type === 'gcs' ? undefined : 'qualify';
 
-    test('stores scheduled backups, and keeps only the newest', { tier, singleGroup: 'earlier test' }, async () => {
+    test('stores scheduled backups, and keeps only the newest', { list, singleGroup: 'earlier test' }, async () => {
       const root = server.root();
       await root.ok(create('vault', store));
       await root.message("CREATE BACKUP SCHEDULE often TO STORAGE 'vault' 'all' EVERY '1 second' KEEP 1");
@@ -153,7 +153,7 @@ for (const [type, start] of Object.entries(kinds)) {
     });
 
     test('stores the log between backups for point-in-time restores', {
-      tier,
+      list,
       singleGroup: 'earlier test',
     }, async () => {
       const root = server.root();
@@ -204,7 +204,7 @@ for (const [type, start] of Object.entries(kinds)) {
 }
 
 describe('storages', () => {
-  test('a GCS storage requests a new token when Google revokes one', { tier: 'slow' }, async () => {
+  test('a GCS storage requests a new token when Google revokes one', { list: 'test-long' }, async () => {
     const store = await startGcs();
     store.gcs.revokeEvery = 500;
     await runSuite(store, true);

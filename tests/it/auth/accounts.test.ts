@@ -83,7 +83,7 @@ describe('wrong passwords', () => {
     assert.equal((await login('olga', password, '127.0.0.3')).status, 200);
     assert.equal((await login('olga', password)).status, 200);
   });
-  test('a flood of failed logins blocks neither queries nor a valid login', { tier: 'slow' }, async () => {
+  test('a flood of failed logins blocks neither queries nor a valid login', { list: 'test-long' }, async () => {
     await server.createUser('otto');
     const user = await server.login('otto');
     await user.ok('SELECT i % 3, count(*) FROM generate_series(1, 10) g(i) GROUP BY 1');
@@ -198,7 +198,9 @@ test('EXECUTE AS USER fails for a user that does not exist', async () => {
 });
 
 describe('client addresses', () => {
-  test('an address over its rate limit is throttled temporarily, except on /health', { tier: 'slow' }, async () => {
+  test('an address over its rate limit is throttled temporarily, except on /health', {
+    list: 'test-long',
+  }, async () => {
     const s = await Server.start({ config: { 'rate_limit.max_requests_per_ip_per_sec': 20 } });
     try {
       const get = async (path: string) => await call('GET', path, undefined, {}, '127.0.0.2', s.url);

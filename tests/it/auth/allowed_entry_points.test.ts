@@ -248,7 +248,7 @@ test('a single server matches or rejects each entry point', { singleGroup: 'serv
   await authOk(server, 'delete', { password }, bearer(second.access_token));
 });
 
-test('followers and other Raft groups match or reject each entry point', { tier: 'slow' }, async (t) => {
+test('followers and other Raft groups match or reject each entry point', { list: 'test-long' }, async (t) => {
   const cluster = await startGroups([2, 2], CONFIG);
   t.after(() => stopGroups(cluster));
   const nodes = cluster.groups.flat();

@@ -193,7 +193,7 @@ test('a rejection reveals nothing, and administrators see the entry to add', asy
   assert.deepEqual(await root.rows('SELECT sql FROM system.unlisted_statements WHERE sql = ANY($1)', [texts]), []);
 });
 
-test('unlisted requests and subscriptions can wait for their entry', { tier: 'slow' }, async (t) => {
+test('unlisted requests and subscriptions can wait for their entry', { list: 'test-long' }, async (t) => {
   const waiting = await Server.start({ config: { ...config, 'security.unlisted_wait_ms': 5000 } });
   t.after(() => waiting.stop());
   const [admin, user] = [waiting.root(), await waiting.createUser('ann')];

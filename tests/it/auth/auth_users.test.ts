@@ -281,7 +281,7 @@ test('an erasure removes the rows, and leaves no address or metadata on disk', a
 const onSmallDisk = { skip: withoutSmallDisks() };
 test('a user can be dropped on a nearly full disk, and is erased after the grace period', {
   ...onSmallDisk,
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   const [clock, disk] = [adjustableClock(), new SmallDisk(64)];
   const config = { ...OPEN, 'user_management.deletion_grace_period_days': 1, 'storage.write_buffer_bytes': 4 * mib };
@@ -301,7 +301,7 @@ test('a user can be dropped on a nearly full disk, and is erased after the grace
   await eventually(async () => assert.deepEqual(await assertComplete(at.root()), []), 60_000);
 });
 
-test('dumps recreate the metadata and the profiles of active and dropped users', { tier: 'slow' }, async (t) => {
+test('dumps recreate the metadata and the profiles of active and dropped users', { list: 'test-long' }, async (t) => {
   const run = (program: string, ...args: string[]) => {
     const { status, stderr } = spawnSync(program, args, {
       cwd: server.dir,
@@ -410,7 +410,7 @@ test("a PostgreSQL client's transaction can create the table, and its trigger ca
   assert.equal(await count(at.root(), "auth.users WHERE raw_app_meta_data->>'plan' = 'free'"), 1);
 });
 
-test('accounts and their profiles commit together across kill -9', { tier: 'slow' }, async (t) => {
+test('accounts and their profiles commit together across kill -9', { list: 'test-long' }, async (t) => {
   const at = await start(t);
   await at.root().all(SCHEMA);
   const acknowledged: string[] = [];
@@ -434,7 +434,7 @@ test('accounts and their profiles commit together across kill -9', { tier: 'slow
 });
 
 test('with two groups, either creates the table and accounts, and an erasure reaches both', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const cluster = await startGroups([1, 1], OPEN);
   t.after(() => stopGroups(cluster));

@@ -7,7 +7,7 @@ import { Server } from '../lib/server.js';
 import { authFails, authOk, callAuth, clientOf } from '../lib/signup.js';
 import { connect } from '../lib/supabase.js';
 import { authConfig, deployments, fails, newPassword, ok, password } from '../lib/supabase_auth.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server;
@@ -24,7 +24,7 @@ const isProved = async (id: string) =>
 
 for (const [name, start] of Object.entries(deployments)) {
   test(`the first logins replace the hash and end no session, on ${name}`, {
-    tier: slowIf(name !== 'one server'),
+    list: longIf(name !== 'one server'),
   }, async (t) => {
     const nodes = await start(authConfig);
     t.after(() => Promise.all(nodes.map((node) => node.stop())));

@@ -677,7 +677,7 @@ describe('isolation', { concurrency: false }, () => {
     assert.equal(await alice.value(n), '20');
   });
 
-  test("no catalog relation reveals another user's rows to any role", { tier: 'slow' }, async () => {
+  test("no catalog relation reveals another user's rows to any role", { list: 'test-long' }, async () => {
     const service = await server.createUser('worker', 'service');
     const dba = await server.createUser('keeper', 'dba');
     const relations = (
@@ -735,7 +735,7 @@ describe('isolation', { concurrency: false }, () => {
     await bob.ok('DELETE FROM iso.acc WHERE id = 500');
   });
 
-  test("random statements reveal no other user's rows", { tier: 'slow', timeout: 180_000 }, async () => {
+  test("random statements reveal no other user's rows", { list: 'test-long', timeout: 180_000 }, async () => {
     const random = seeded('isolation');
     let ok = 0;
     const n = scaled(600);

@@ -14,7 +14,7 @@ import { authOk, bearer, callAuth, lastToken } from '../lib/signup.js';
 import { connect } from '../lib/supabase.js';
 import { deployments, fails, newPassword, ok, password } from '../lib/supabase_auth.js';
 import { config as linkConfig } from '../lib/supabase_links.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 let google: FakeProvider;
@@ -46,7 +46,7 @@ async function create(clauses: string, node = server): Promise<string> {
 
 for (const [name, start] of Object.entries(deployments)) {
   test(`a link opens its account until it is dropped, on ${name}`, {
-    tier: slowIf(name !== 'one server'),
+    list: longIf(name !== 'one server'),
   }, async (t) => {
     const nodes = await start(config);
     t.after(() => Promise.all(nodes.map((node) => node.stop())));

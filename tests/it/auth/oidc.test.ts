@@ -308,7 +308,7 @@ describe('keys and providers', { concurrency: true }, () => {
   });
 
   test('a misbehaving provider causes a 503 for its own users and does not affect others', {
-    tier: 'slow',
+    list: 'test-long',
   }, async () => {
     const good = await FakeProvider.start();
     const trouble: Record<string, [Partial<FakeProvider>, RegExp]> = {
@@ -405,7 +405,7 @@ describe('keys and providers', { concurrency: true }, () => {
   });
 });
 
-test('in a cluster, any node can create the account, and it is created once', { tier: 'slow' }, async () => {
+test('in a cluster, any node can create the account, and it is created once', { list: 'test-long' }, async () => {
   const provider = await FakeProvider.start();
   const nodes = await startCluster({
     each: (id) => ({ config: provider.settings('p', { audience: id === 3 ? ['app', 'more'] : ['app'] }) }),

@@ -48,7 +48,7 @@ test('a refresh can be repeated until one of the new tokens has been used', {
   }
 });
 
-test('the use of an access token in another group counts', { tier: 'slow' }, async (t) => {
+test('the use of an access token in another group counts', { list: 'test-long' }, async (t) => {
   const cluster = await startGroups([1], options.config, options);
   t.after(() => stopGroups(cluster));
   const other = (await addGroup(cluster, 1, { env: clock.env }))[0]!;

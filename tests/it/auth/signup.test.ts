@@ -477,7 +477,9 @@ describe('without email confirmation', () => {
   });
 });
 
-test('in a cluster, any node handles any step, and a token survives a leader change', { tier: 'slow' }, async (t) => {
+test('in a cluster, any node handles any step, and a token survives a leader change', {
+  list: 'test-long',
+}, async (t) => {
   const nodes = await startCluster({ config: open });
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
   const leader = await findLeader(nodes);

@@ -91,7 +91,7 @@ test('a suspension covers refreshes, links, resets and providers, and survives a
   assert.equal(dump.match(/CREATE USER .* NOLOGIN/g)?.length, 2);
 });
 
-test('a suspension applies in other groups', { tier: 'slow' }, async (t) => {
+test('a suspension applies in other groups', { list: 'test-long' }, async (t) => {
   const cluster = await startGroups([1, 1]);
   t.after(() => stopGroups(cluster));
   await checkSuspension(cluster.groups[0]![0]!, cluster.groups[1]![0]!);

@@ -1,4 +1,5 @@
 // Tests BACKUP DATABASE and RESTORE DATABASE. A restore either reproduces a consistent snapshot or changes nothing.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import {
   cpSync,
@@ -202,7 +203,7 @@ describe('round trips', { concurrency: false }, () => {
     await assertConstraintsWork('app', users[1]!);
   });
 
-  test('a namespace is restored on a new server with a different number of shards', { tier: 'slow' }, async () => {
+  test('a namespace is restored on a new server with a different number of shards', { list: 'test-long' }, async () => {
     const newServer = await Server.start({ config: { 'storage.user_shards': 3 } });
     try {
       const other = newServer.root();
@@ -249,7 +250,7 @@ describe('round trips', { concurrency: false }, () => {
   });
 
   test('one namespace is restored from a full backup, and from a backup that has just started', {
-    tier: 'slow',
+    list: 'test-long',
   }, async () => {
     await root.message('DROP NAMESPACE app CASCADE');
     await root.fail("RESTORE DATABASE nowhere FROM 'backups/all'", undefined, /no namespace "nowhere"/);
@@ -274,7 +275,7 @@ describe('round trips', { concurrency: false }, () => {
     assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
   });
 
-  test('a restore recreates the dropped storage of a table', { tier: 'slow' }, async () => {
+  test('a restore recreates the dropped storage of a table', { list: 'test-long' }, async () => {
     const directory = makeTempDir();
     await root.all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${directory}'; CREATE NAMESPACE up;
       CREATE TABLE up.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED', STORAGE_ID = 'attic');
@@ -509,7 +510,7 @@ describe('failures', { concurrency: false }, () => {
   });
 });
 
-test('backups and restores resume after the server is killed', { tier: 'slow', timeout: 180_000 }, async () => {
+test('backups and restores resume after the server is killed', { list: 'test-long', timeout: 180_000 }, async () => {
   const server = await Server.start();
   const random = seeded('backup kill');
   try {

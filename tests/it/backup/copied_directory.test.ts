@@ -1,4 +1,5 @@
 // Tests that a copy of a data directory changes nothing that its original may still use.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { cpSync, rmSync, truncateSync } from 'node:fs';
 import { runJob } from '../lib/group_recovery.js';

@@ -10,7 +10,7 @@ import type { Client } from '../lib/http.js';
 import { startAzure, startGcs, startS3 } from '../lib/objectstores.js';
 import { eventually, seeded } from '../lib/random.js';
 import { type Config, makeStorageDir, Server } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 
 const WAIT_MS = 90_000;
 const USERS = ['ann', 'ben', 'cid', 'dan'];
@@ -71,7 +71,7 @@ async function declareRunning(copy: Client): Promise<string> {
 for (const kind of ['directory', 'bucket']) {
   for (const isEncrypted of [false, true]) {
     const title = `a ${kind}, ${isEncrypted ? 'with' : 'without'} encryption`;
-    const options = { tier: slowIf(kind === 'bucket' || isEncrypted) };
+    const options = { list: longIf(kind === 'bucket' || isEncrypted) };
 
     async function setUp(t: TestContext) {
       const dir = makeStorageDir();
@@ -318,7 +318,7 @@ test('an adoption finds the files of earlier templates, and those from before a 
 
 // GCS has the listing format of S3. It is used because s3rver omits directories without files of their own.
 for (const kind of ['directory', 'GCS bucket', 'container']) {
-  const options = { tier: slowIf(kind !== 'directory'), singleGroup: 'rejected statement' } as const;
+  const options = { list: longIf(kind !== 'directory'), singleGroup: 'rejected statement' } as const;
   test(`a recovered database reports a drill until the drill deletes its own files: a ${kind}`, options, async (t) => {
     const dir = makeStorageDir();
     const [storage, files] = await createLocation(t, kind);
@@ -367,7 +367,7 @@ for (const kind of ['directory', 'GCS bucket', 'container']) {
 }
 
 test('an interrupted DROP RESTORED COPY can be repeated, but not undone', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'rejected statement',
 }, async (t) => {
   const dir = makeStorageDir();
@@ -402,7 +402,7 @@ test('an interrupted DROP RESTORED COPY can be repeated, but not undone', {
   assert.deepEqual(digestFiles(`${dir}/cold`), before);
 });
 
-test('a cluster rejects DROP RESTORED COPY', { tier: 'slow' }, async (t) => {
+test('a cluster rejects DROP RESTORED COPY', { list: 'test-long' }, async (t) => {
   const dir = makeStorageDir();
   const original = (await start(t)).root();
   await original.ok(`CREATE STORAGE cold TYPE filesystem BASE_DIRECTORY '${dir}/cold'`);
@@ -456,7 +456,7 @@ test("an original that has restored its copy's backup rejects DROP RESTORED COPY
   assert.equal(await original.root().value('SELECT outstanding FROM system.erasures'), `${copy} (a restored copy)`);
 });
 
-test("a follower's receipt names a copy that was created just before the erasure", { tier: 'slow' }, async (t) => {
+test("a follower's receipt names a copy that was created just before the erasure", { list: 'test-long' }, async (t) => {
   const dir = makeStorageDir();
   const nodes = await startCluster();
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
@@ -475,7 +475,7 @@ test("a follower's receipt names a copy that was created just before the erasure
 });
 
 test('receipts name a storage that cannot be searched for copies, but never a healthy one', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const dir = makeStorageDir();
   const server = await start(t);

@@ -1,4 +1,5 @@
 // Tests how restores interact with migrations, views, connectors and live queries.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';

@@ -1,4 +1,5 @@
 // Tests that a restore shows the SHARED rows of an erased user to no client, and leaves them in no file.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes, randomUUID } from 'node:crypto';
@@ -216,7 +217,7 @@ test("a tenant's reserved names survive a second move", async (t) => {
   await servers[2].root().fail('CREATE USER a_leaver', undefined, /erased user/);
 });
 
-test('a rebuilt group 0 keeps reserved names, closed tables and pending scrubs', { tier: 'long' }, async (t) => {
+test('a rebuilt group 0 keeps reserved names, closed tables and pending scrubs', { list: 'qualify' }, async (t) => {
   const { cluster, zero, one, root } = await start(t, 3, 'restore.erase:1');
   const backup = await setUp(root);
   await root.ok(`CREATE USER '${createHash('sha256').update('leaver').digest('hex')}' RESERVED DIGEST`);
@@ -294,7 +295,7 @@ test('live queries wait for closed tables, and receive no erased row', async (t)
   await watcher.socket.close();
 });
 
-test('restores scrub erased rows on every node', { tier: 'slow' }, async (t) => {
+test('restores scrub erased rows on every node', { list: 'test-long' }, async (t) => {
   const cluster = await startGroups([3, 1]);
   t.after(() => stopGroups(cluster));
   const nodes = cluster.groups.flat();
@@ -305,7 +306,7 @@ test('restores scrub erased rows on every node', { tier: 'slow' }, async (t) => 
   await restoreAll(root, backup, nodes);
 });
 
-test('a node that was offline during a restore is scrubbed when it returns', { tier: 'slow' }, async (t) => {
+test('a node that was offline during a restore is scrubbed when it returns', { list: 'test-long' }, async (t) => {
   const nodes = await startCluster();
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   const leader = await findLeader(nodes);

@@ -13,7 +13,7 @@ import { lostMachineStatements } from '../lib/lost_machine.js';
 import { type ObjectStore, startAzure, startGcs, startS3 } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 
 const WAIT_MS = 90_000;
 const template = (file: string) =>
@@ -66,7 +66,7 @@ const statuses = async (root: Client, location: string) =>
 
 for (const encrypted of [false, true]) {
   test(`the procedure restores the team chat from a bucket (${encrypted ? 'encrypted' : 'plaintext'})`, {
-    tier: slowIf(encrypted),
+    list: longIf(encrypted),
   }, async (t) => {
     const store = await startGcs();
     t.after(() => store.stop());
@@ -265,7 +265,7 @@ test('backups in a directory are listed, verified and chosen, only by administra
   await reject(root, `VERIFY BACKUP ${source}`, /newest backup.*symbolic link/);
 });
 
-test('a listing has a limit for directories, but not for the objects in them', { tier: 'slow' }, async (t) => {
+test('a listing has a limit for directories, but not for the objects in them', { list: 'test-long' }, async (t) => {
   const [store, server] = await Promise.all([startGcs(), start(t, { 'storage.credentials_secret': 'x'.repeat(32) })]);
   t.after(() => store.stop());
   const root = server.root();
@@ -281,7 +281,7 @@ test('a listing has a limit for directories, but not for the objects in them', {
 
 for (const startStore of [startS3, startAzure]) {
   test(`a cluster finds a backup in a bucket, but not in a directory (${startStore.name})`, {
-    tier: 'slow',
+    list: 'test-long',
   }, async (t) => {
     const store = await startStore();
     t.after(() => store.stop());

@@ -1,4 +1,5 @@
 // Tests the foreign keys from a restored table or namespace to tables outside the restore.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { runJob } from '../lib/group_recovery.js';
 import { makeStorageDir, Server } from '../lib/server.js';

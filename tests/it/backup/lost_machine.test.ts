@@ -12,7 +12,7 @@ import { lostMachineStatements } from '../lib/lost_machine.js';
 import { startS3 } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 import { Receiver } from '../lib/webhooks.js';
 import { Socket } from '../lib/ws.js';
 
@@ -176,7 +176,7 @@ test("a topic keeps a source that was created after the backup, in the backup's 
 });
 
 test('a second restore revokes the logins that the log drops, and reports what it skips', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const dir = makeTempDir();
   const [source, target] = (await Promise.all([start(t), start(t)])).map((server) => server.root());
@@ -287,9 +287,9 @@ async function work(root: Client, accepts = (_id: number) => true): Promise<numb
 }
 
 for (const encrypted of [false, true]) {
-  const tier = slowIf(encrypted);
+  const list = longIf(encrypted);
   test(`the procedure recovers rows and pending messages (${encrypted ? 'encrypted' : 'plaintext'})`, {
-    tier,
+    list,
   }, async (t) => {
     const dir = makeTempDir();
     const config = {
@@ -384,7 +384,7 @@ for (const encrypted of [false, true]) {
 }
 
 test('messages are restored from a bucket, and a storage with unreadable credentials is reported', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const store = await startS3();
   t.after(() => store.stop());

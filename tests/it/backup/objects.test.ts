@@ -1,4 +1,5 @@
 // Compares a sample of each kind of object (../lib/objects.ts) after every operation that copies a database.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import type { TestContext } from 'node:test';
@@ -103,7 +104,7 @@ test('the samples of a single server survive', async (t) => {
   await testRestore(t, server, original);
 });
 
-test('the samples of a cluster survive', { tier: 'long' }, async (t) => {
+test('the samples of a cluster survive', { list: 'qualify' }, async (t) => {
   const nodes = await startCluster({ config });
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
   const leader = await findLeader(nodes);
@@ -122,7 +123,7 @@ test('the samples of a cluster survive', { tier: 'long' }, async (t) => {
   await testRestore(t, await findLeader(nodes), original);
 });
 
-test('the samples of a sharded cluster survive', { tier: 'long' }, async (t) => {
+test('the samples of a sharded cluster survive', { list: 'qualify' }, async (t) => {
   const cluster = await startGroups([1], config);
   t.after(() => stopGroups(cluster));
   const [[zero]] = cluster.groups;

@@ -1,5 +1,6 @@
 // Tests RESTORE ... TO TIMESTAMP: after random writes, restoring to a random timestamp must reproduce the state at that
 // time.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -178,7 +179,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     await server.start();
   });
 
-  test('restores a commit that is larger than the read buffer', { tier: 'slow' }, async () => {
+  test('restores a commit that is larger than the read buffer', { list: 'test-long' }, async () => {
     const from = await runNextBackup();
     const sums = () => root.rows('SELECT count(*), sum(length(word)), min(word) = max(word) FROM m.large');
     await root.all(`CREATE SHARED TABLE m.large (id INT PRIMARY KEY, word TEXT);
@@ -240,7 +241,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     files.slice(1, -1).forEach((name) => rmSync(join(directory, name)));
   }
 
-  test('writes the buffered commits before its log ends', { tier: 'slow' }, async () => {
+  test('writes the buffered commits before its log ends', { list: 'test-long' }, async () => {
     await root.ok('DROP TABLE IF EXISTS m.f');
     await flush(root, 'm.s');
     const from = await runNextBackup();
@@ -254,7 +255,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     assert.equal(rowsOfUser(await state(), 'ann'), expected);
   });
 
-  test('continues its log across an erasure', { tier: 'slow' }, async () => {
+  test('continues its log across an erasure', { list: 'test-long' }, async () => {
     const gone = await server.createUser('gone'),
       from = await runNextBackup(),
       snapshots: [string, string][] = [];

@@ -1,5 +1,6 @@
 // Builds databases with random migrations (../lib/migrations.ts), and copies each with a dump and with a backup. The
 // copies must return the same results as the original, also for further writes and migrations.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { flushAll } from '../lib/cold.js';

@@ -1,4 +1,5 @@
 // Tests RESTORE TABLE, which restores one table, or one user's rows of it, from a backup.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { checkData, awaitJob, flush } from '../lib/cold.js';
@@ -193,7 +194,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     await assertJobFails(root, "RESTORE TABLE c.own FOR USER 'bob' FROM 'b/own'", /no rows of user "bob"/);
   });
 
-  test('a restore that is interrupted by a crash is atomic and runs exactly once', { tier: 'slow' }, async () => {
+  test('a restore that is interrupted by a crash is atomic and runs exactly once', { list: 'test-long' }, async () => {
     const random = seeded('restore table kill');
     const restore = "RESTORE TABLE c.items FROM 'b/all'";
     const from = performance.now();

@@ -1,4 +1,5 @@
 // Tests scheduled backups. The calculation of run times is tested in tests/unit/engine/test_backup_schedule.c.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -141,7 +142,7 @@ describe('backup schedules', { concurrency: false }, () => {
 });
 
 test('a schedule reuses the archived files of its previous backup, unless they are corrupt', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
@@ -181,7 +182,7 @@ test('a schedule reuses the archived files of its previous backup, unless they a
 });
 
 for (const [name, start] of Object.entries({ S3: startS3, GCS: startGcs, Azure: startAzure })) {
-  test(`a schedule in ${name} copies archived files from its previous backup`, { tier: 'slow' }, async (t) => {
+  test(`a schedule in ${name} copies archived files from its previous backup`, { list: 'test-long' }, async (t) => {
     const store: ObjectStore & { gcs?: Gcs } = await start();
     const server = await Server.start({ config: { 'storage.credentials_secret': 'secret of this test'.repeat(2) } });
     t.after(() => server.stop().finally(() => store.stop()));

@@ -1,5 +1,7 @@
 // Tests that backups contain history, durable streams, agent tokens and the call log, and that BACKUP USER covers a
 // single tenant.
+// Also in test-long: encrypted
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';

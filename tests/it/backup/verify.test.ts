@@ -1,4 +1,5 @@
 // Tests kalamdb-server --verify-backup, which lists the contents of a backup and checks that it can be restored.
+// Also in test: encrypted
 import assert from 'node:assert/strict';
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

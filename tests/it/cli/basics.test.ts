@@ -596,7 +596,7 @@ describe('jobs', { concurrency: false }, () => {
       [['flush', 'completed']],
     );
   });
-  test('\\flush on a terminal shows a progress bar and then the result', { tier: 'slow' }, async () => {
+  test('\\flush on a terminal shows a progress bar and then the result', { list: 'test-long' }, async () => {
     await insertRows('jobs.a', 300_000);
     await insertRows('jobs.a', 300_000);
     const r = onTerminal('\\flush');
@@ -666,7 +666,7 @@ describe('jobs', { concurrency: false }, () => {
     renameSync(`${directory}-moved`, directory);
     await eventually(async () => assert.equal(await state(), 'completed'), 20_000);
   });
-  test('\\jobs shows running jobs with a progress bar above finished jobs', { tier: 'long' }, async () => {
+  test('\\jobs shows running jobs with a progress bar above finished jobs', { list: 'qualify' }, async () => {
     const bar = /running[^\n]*[█░]{20} +\d+ %[^]*completed/;
     let shown = '';
     for (let i = 0; i < 10 && !bar.test(shown); i++) {

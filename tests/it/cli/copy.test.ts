@@ -265,7 +265,7 @@ describe('an import with an Idempotency-Key', () => {
     assert.equal((await copied(root, sql('c.two'), text, 'k2')).rows, 30_000);
     assert.deepEqual(await found('c.two'), sums(30_000));
   });
-  test('resumes after a client disconnect and after a server crash', { tier: 'slow' }, async () => {
+  test('resumes after a client disconnect and after a server crash', { list: 'test-long' }, async () => {
     await root.all('CREATE TABLE c.cut (n INT, body TEXT)');
     const text = lines(60_000);
     const half = async (end: (request: http.ClientRequest) => void | Promise<void>, least: number) => {
@@ -333,7 +333,7 @@ test('live queries and topics receive the imported rows, and other users can wri
   assert.equal(JSON.parse(last!.payload as string).n, 29_999);
 });
 
-test('system.queries shows the progress of an import', { tier: 'slow' }, async () => {
+test('system.queries shows the progress of an import', { list: 'test-long' }, async () => {
   await root.all('CREATE TABLE c.half (n INT PRIMARY KEY, body TEXT)');
   const text = lines(60_000),
     sql = 'COPY c.half FROM STDIN CSV';

@@ -183,7 +183,7 @@ test('an export of a table or a query has all its rows', async (t) => {
   assert.equal(exported('SELECT id FROM t WHERE id < 4 ORDER BY id;'), 'id123');
 });
 
-test('a concurrent change fails a dump instead of omitting or duplicating rows', { tier: 'slow' }, async (t) => {
+test('a concurrent change fails a dump instead of omitting or duplicating rows', { list: 'test-long' }, async (t) => {
   const server = await Server.start({ config: { 'limits.max_result_bytes': 500_000 } });
   t.after(() => server.stop());
   await server.root().all(`CREATE TABLE a (id INT, body TEXT); CREATE TYPE mood AS ENUM ('low');
@@ -250,7 +250,7 @@ async function assertCopiesRow(t: TestContext, values: string[][], config = {}):
   }
 }
 
-test('a dump has rows that exceed the limits of a response and of a statement', { tier: 'slow' }, (t) =>
+test('a dump has rows that exceed the limits of a response and of a statement', { list: 'test-long' }, (t) =>
   assertCopiesRow(
     t,
     [
@@ -276,7 +276,7 @@ for (const [name, values] of Object.entries({
   bytes: [['BYTES', "decode(repeat('ff', 16000000), 'hex')"]],
   'many columns': Array(1000).fill(['TEXT', 'repeat(chr(39), 2000)']),
 })) {
-  test(`a dump has a very large row of ${name}`, { tier: 'long' }, (t) => assertCopiesRow(t, values));
+  test(`a dump has a very large row of ${name}`, { list: 'qualify' }, (t) => assertCopiesRow(t, values));
 }
 
 test('a dump has the content of documents, including those that rules hide', async () => {

@@ -177,7 +177,7 @@ test('a dump to a file starts again after a change, and replaces the file only i
   assert.equal(statSync(path).mode & 0o777, 0o600);
 });
 
-test('each group has one snapshot, and a shard that leaves it fails the dump', { tier: 'slow' }, async (t) => {
+test('each group has one snapshot, and a shard that leaves it fails the dump', { list: 'test-long' }, async (t) => {
   const cluster = await startGroups([1, 1], config);
   t.after(() => stopGroups(cluster));
   const [[first], [second]] = cluster.groups;
@@ -195,7 +195,7 @@ test('each group has one snapshot, and a shard that leaves it fails the dump', {
   assert.match(String(await totalOf(first, ['dump'], () => (moved ??= move('cem')))), /restarted in group 1/);
 });
 
-test('the memory of a dump does not grow with the number of rows', { tier: 'slow' }, async (t) => {
+test('the memory of a dump does not grow with the number of rows', { list: 'test-long' }, async (t) => {
   const server = await Server.start({ config: { 'limits.max_result_bytes': 2_000_000 } });
   t.after(() => server.stop());
   await server.root().ok('CREATE TABLE a (id SERIAL PRIMARY KEY, pad TEXT)');
@@ -218,7 +218,7 @@ test('the memory of a dump does not grow with the number of rows', { tier: 'slow
   assert.ok(peaksKb[1] - peaksKb[0] < 10_000, String(peaksKb));
 });
 
-test("the server's memory for a dump does not grow with the number of users", { tier: 'slow' }, async (t) => {
+test("the server's memory for a dump does not grow with the number of users", { list: 'test-long' }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   const root = server.root();

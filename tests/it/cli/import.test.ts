@@ -382,7 +382,7 @@ describe('import sources and options', () => {
   });
 });
 
-describe('an interrupted import', { tier: 'slow' }, () => {
+describe('an interrupted import', { list: 'test-long' }, () => {
   const rows = 60_000;
   const text = 'n,body\n' + Array.from({ length: rows }, (_, i) => `${i},${'x'.repeat(60)}\n`).join('');
   const start = (...args: string[]) => {

@@ -49,7 +49,7 @@ test('concurrent runs apply each file once', async (t) => {
   await race(t);
 });
 
-test('concurrent runs apply each file once on a sharded cluster', { tier: 'long' }, async (t) => {
+test('concurrent runs apply each file once on a sharded cluster', { list: 'qualify' }, async (t) => {
   const cluster = await startGroups([1, 1]);
   t.after(() => stopGroups(cluster));
   const p = await race(t, cluster.groups[1][0]);

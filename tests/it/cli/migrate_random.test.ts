@@ -133,7 +133,7 @@ for (const [index, template] of ['team-chat', 'common/assistant'].entries()) {
   });
 }
 
-test('binding 1,000 entries adds less than a second to a file', { tier: 'slow' }, async (t) => {
+test('binding 1,000 entries adds less than a second to a file', { list: 'test-long' }, async (t) => {
   const p = await setup(t, readTemplate('team-chat'));
   const queries = await p.root.rows(
     "SELECT sql FROM system.allowed_statements WHERE sql ~ '^SELECT' AND NOT transaction",

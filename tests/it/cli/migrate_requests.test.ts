@@ -291,7 +291,7 @@ test('a statement without a transaction counts as breaking until it is checked',
   assert.deepEqual(await p.breakingFiles(), ['2_next.sql']);
 });
 
-test('requests are checked through a follower', { tier: 'slow' }, async (t) => {
+test('requests are checked through a follower', { list: 'test-long' }, async (t) => {
   const nodes = await startCluster();
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   const leader = await findLeader(nodes);
@@ -301,7 +301,7 @@ test('requests are checked through a follower', { tier: 'slow' }, async (t) => {
   );
 });
 
-test('requests are checked through another group', { tier: 'slow' }, async (t) => {
+test('requests are checked through another group', { list: 'test-long' }, async (t) => {
   const cluster = await startGroups([1, 1]);
   t.after(() => stopGroups(cluster));
   const p = await checkSteps(t, cluster.groups[1][0]);

@@ -1,7 +1,8 @@
 // Tests backup and restore in a cluster while leadership moves between nodes. Paths are relative and each node has its
 // own base directory, so no node can see another's backups, as if they ran on separate machines.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -218,7 +219,9 @@ describe('cluster backups', { concurrency: false }, () => {
     await assertSameData(nodes);
   });
 
-  test('WITH LOG retain the Raft entries that they need, without blocking an erasure', { tier: 'long' }, async () => {
+  test('WITH LOG retain the Raft entries that they need, without blocking an erasure', {
+    list: 'qualify',
+  }, async () => {
     const from = await newest('logged'),
       bob = await nodes[0].createUser('bob');
     await bob.ok("INSERT INTO b.u VALUES (1, 'his')");
@@ -236,7 +239,7 @@ describe('cluster backups', { concurrency: false }, () => {
     assert.deepEqual(await root().rows("SELECT user_id FROM system.users WHERE user_id = 'bob'"), []);
   });
 
-  test('WITH LOG start a new backup if the server with the newest one stays down', { tier: 'long' }, async () => {
+  test('WITH LOG start a new backup if the server with the newest one stays down', { list: 'qualify' }, async () => {
     await transferLeadership(3);
     const last = await runNextBackup('logged', await newest('logged')),
       holder = nodes[2];

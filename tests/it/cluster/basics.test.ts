@@ -226,7 +226,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
   });
 });
 
-describe('a leader whose store fails', { tier: 'slow' }, () => {
+describe('a leader whose store fails', { list: 'test-long' }, () => {
   test('exits, and another node becomes the leader', { timeout: 120_000 }, async () => {
     const servers = await startCluster({ env: { KALAMDB_FAULT: 'cluster.store:40' } }); // fails a leader's 40th commit
     const first = await findLeader(servers);

@@ -1,6 +1,6 @@
 // Tests a cluster in which replication works, but some nodes cannot reach the api_addr of another.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, afterEach, before } from 'node:test';
 import { findLeader, problemSubjects, readiness, SECRET, untilHealthy } from '../lib/cluster.js';
@@ -69,7 +69,7 @@ test('a single follower that cannot forward is not ready, and the leader stays',
   await write(followers[1]);
 });
 
-test('an address that leads to the wrong node is reported', { tier: 'long' }, async (t) => {
+test('an address that leads to the wrong node is reported', { list: 'qualify' }, async (t) => {
   const confused = await start(async (from, to, ports) => `127.0.0.1:${ports[(to === 3 ? from : to) - 1]}`);
   t.after(() => Promise.all(confused.map((node) => node.stop())));
   await becomes(() => problemSubjects(confused[0], 'cannot_forward'), ['3']);

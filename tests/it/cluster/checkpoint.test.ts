@@ -1,7 +1,8 @@
 // Tests snapshot transfer to nodes that are too far behind to catch up from the log, while clients write and a
 // supervisor probes health. With KL_IT_SCALE=100, 10 GB are written while one node is down.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -228,7 +229,7 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
     await until(() => nodes.every((n) => !existsSync(join(n.dataDir, 'raft', 'out', String(id)))));
   });
 
-  test('after being killed during the transfer, and reuses the downloaded files', { tier: 'long' }, async () => {
+  test('after being killed during the transfer, and reuses the downloaded files', { list: 'qualify' }, async () => {
     for (let round = 1; ; round++) {
       // retry if the leader has compacted the downloaded files in the meantime
       const lagging = await startPartialTransfer(),
@@ -250,7 +251,7 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
     }
   });
 
-  test('when the leader fails during the transfer', { tier: 'long' }, async () => {
+  test('when the leader fails during the transfer', { list: 'qualify' }, async () => {
     const lagging = await startPartialTransfer(),
       leader = await findLeader(nodes);
     const installedBefore = installCount(lagging);
@@ -318,7 +319,7 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
 });
 
 test('a node catches up after missing a large volume of writes', {
-  tier: 'long',
+  list: 'qualify',
   timeout: 4 * timeoutMs,
 }, async (t) => {
   const keep = Math.min(missedBytes / 8, 1024 * MB);

@@ -82,11 +82,11 @@ async function follow(node: Server, from: string | undefined, seen: Set<number>)
   }
 }
 
-for (const [name, hours, tier] of [
-  ['ten seconds', 10 * second, 'slow'],
-  ['a day', day, 'long'],
+for (const [name, hours, list] of [
+  ['ten seconds', 10 * second, 'test-long'],
+  ['a day', day, 'qualify'],
 ] as const) {
-  test(`a node that is ${name} ahead never leads, and no cursor skips a row across failovers`, { tier }, async () => {
+  test(`a node that is ${name} ahead never leads, and no cursor skips a row across failovers`, { list }, async () => {
     const seen = new Set<number>();
     clock.set(hours);
     await expectClockProblem(
@@ -118,7 +118,9 @@ for (const [name, hours, tier] of [
   });
 }
 
-test('a node can lead once its clock is corrected, and steps down if its clock jumps', { tier: 'slow' }, async () => {
+test('a node can lead once its clock is corrected, and steps down if its clock jumps', {
+  list: 'test-long',
+}, async () => {
   clock.set(0);
   await expectClockProblem(/^$/);
   await makeLeader(nodes[0]);

@@ -1,6 +1,6 @@
 // Tests commit work that exceeds its budget in a cluster: followers clear STREAM partitions.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';

@@ -1,6 +1,6 @@
 // Tests a node on which a compaction runs out of disk space. RocksDB 7.8 deadlocks if a flush follows such a failure.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { test } from 'node:test';

@@ -1,6 +1,6 @@
 // Tests that a corrupt store never spreads to another node, and that it is repaired from an intact one.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';

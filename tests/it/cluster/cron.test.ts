@@ -1,6 +1,6 @@
 // Tests scheduled jobs across changes of leader, and with two Raft groups.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { adjustableClock } from '../lib/clock.js';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
@@ -34,7 +34,7 @@ test('no run repeats after the leader fails', async (t) => {
   }
 });
 
-test('each run has at most one effect while the leadership moves', { tier: 'long' }, async (t) => {
+test('each run has at most one effect while the leadership moves', { list: 'qualify' }, async (t) => {
   const nodes = await startCluster({});
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   const root = (await findLeader(nodes)).root();

@@ -1,6 +1,6 @@
 // Tests that a node which has lost its leader ends its subscriptions, and that an election ends none.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
@@ -123,7 +123,7 @@ const partitions: Record<string, [() => Server, (id: number) => void]> = {
   'a follower that reaches only the other follower': [() => followers[0], (id) => links.separate([id], [idOf(leader)])],
 };
 for (const [name, [choose, cut]] of Object.entries(partitions)) {
-  test(`${name} ends its subscriptions, and the other nodes keep theirs`, { tier: 'long' }, async () => {
+  test(`${name} ends its subscriptions, and the other nodes keep theirs`, { list: 'qualify' }, async () => {
     const sockets = await Promise.all(nodes.map(subscribe));
     const node = choose();
     cut(idOf(node));

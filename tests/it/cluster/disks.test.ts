@@ -1,7 +1,8 @@
 // Tests a cluster whose disks fill up. No node may exit, operations that need no space must continue, and the others
 // must resume automatically when space is freed.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { statSync } from 'node:fs';
 import { join, resolve } from 'node:path';

@@ -1,6 +1,6 @@
 // Tests durable streams in a cluster: every node accepts every request, and a producer survives a leader failure.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { assertSameData, findLeader, startCluster } from '../lib/cluster.js';

@@ -1,7 +1,7 @@
 // Tests erasure in a cluster. When the erasure is reported as done, no file in any node's data directory may contain
 // the user's data.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';

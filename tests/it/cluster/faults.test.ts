@@ -140,7 +140,10 @@ const clocks = [
   ['a day', 24],
 ] as const;
 for (const [ahead, hours] of clocks) {
-  test(`results remain valid with a clock that is ${ahead} ahead`, { tier: 'long', timeout: 3_600_000 }, async () => {
+  test(`results remain valid with a clock that is ${ahead} ahead`, {
+    list: 'qualify',
+    timeout: 3_600_000,
+  }, async () => {
     const clock = adjustableClock();
     clock.set(hours);
     const { nodes, faults } = await start({ each: (id) => (id === 3 ? { env: clock.env } : {}) });

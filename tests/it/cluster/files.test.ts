@@ -121,7 +121,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     );
   });
 
-  test('a lost file is fetched on demand, and never from a corrupt replica', { tier: 'slow' }, async () => {
+  test('a lost file is fetched on demand, and never from a corrupt replica', { list: 'test-long' }, async () => {
     const [leader, a, b] = await roles();
     const lose = (node: Server) =>
       stored(node)
@@ -150,7 +150,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await settled();
   });
 
-  test('a returning node fetches new files and deletes obsolete and orphaned ones', { tier: 'slow' }, async () => {
+  test('a returning node fetches new files and deletes obsolete and orphaned ones', { list: 'test-long' }, async () => {
     const [leader, , offline] = await roles();
     const stray = join(dirname(parquetOf(offline)[0]), 'batch-7.parquet'),
       foreign = 'reports/2026.parquet';
@@ -185,7 +185,9 @@ describe('files in a cluster', { concurrency: false }, () => {
     await Promise.all(nodes.map(awaitCompleted));
   });
 
-  test('nothing is written to an unmounted disk, and an upload fails without a quorum', { tier: 'slow' }, async () => {
+  test('nothing is written to an unmounted disk, and an upload fails without a quorum', {
+    list: 'test-long',
+  }, async () => {
     const [leader, ...followers] = await roles();
     for (const node of followers) {
       renameSync(storageDirOf(node), `${storageDirOf(node)}-away`);
@@ -202,7 +204,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     assert.equal((await settled()).length, 4);
   });
 
-  test('files and exports survive a leader failure', { tier: 'slow' }, async () => {
+  test('files and exports survive a leader failure', { list: 'test-long' }, async () => {
     const [oldLeader, ...left] = await roles();
     const last = randomBytes(100_000);
     await attach(oldLeader, 3, last);
@@ -221,7 +223,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await settled();
   });
 
-  test('a restore replicates its files to every node', { tier: 'slow' }, async () => {
+  test('a restore replicates its files to every node', { list: 'test-long' }, async () => {
     const [leader] = await roles();
     const backup = join(makeTempDir(), 'b');
     await runJob(leader, leader.root(), `BACKUP DATABASE TO '${backup}'`);
@@ -247,7 +249,7 @@ describe('files in a cluster', { concurrency: false }, () => {
   });
 
   test('no query fails and no file leaks while files are replaced and leaders are killed', {
-    tier: 'slow',
+    list: 'test-long',
   }, async () => {
     const [leader] = await roles();
     const old = await settled();
@@ -307,7 +309,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await eventually(() => assert.deepEqual(nodes.map(stored), [old, old, old]), 4 * timeoutMs);
   });
 
-  test('a directory that all nodes share contains each file only once', { tier: 'slow' }, async () => {
+  test('a directory that all nodes share contains each file only once', { list: 'test-long' }, async () => {
     const [leader, follower] = await roles();
     const shared = makeTempDir();
     await leader.root().all(`CREATE STORAGE nfs TYPE filesystem BASE_DIRECTORY '${shared}';
@@ -322,7 +324,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     assert.ok(existsSync(shared));
   });
 
-  test('a file is retained while a query on a follower can still read it', { tier: 'slow' }, async () => {
+  test('a file is retained while a query on a follower can still read it', { list: 'test-long' }, async () => {
     const [leader, follower] = await roles();
     const store = await startGcs();
     const proxy = await FaultyStore.start(String(store.config.endpoint));

@@ -1,6 +1,6 @@
 // Tests root's configured password during the first seconds of a new cluster.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { assertSameData, startCluster } from '../lib/cluster.js';

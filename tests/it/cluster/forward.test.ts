@@ -112,7 +112,7 @@ describe('a follower', { concurrency: false }, () => {
     assert.equal((await root.post('/v1/api/sql', { sql: 'SELECT 1' }, { authorization })).status, 200);
   });
 
-  test('forwards a streamed COPY and topic requests', { tier: 'slow' }, async () => {
+  test('forwards a streamed COPY and topic requests', { list: 'test-long' }, async () => {
     const rows = Array.from({ length: 100_000 }, (_, i) => `${1000 + i}\tcopied\n`).join('');
     const copy = await root.post('/v1/api/copy?sql=COPY%20f.t%20FROM%20STDIN', rows, { 'content-type': 'text/plain' });
     assert.equal(copy.status, 200, await copy.text());
@@ -140,7 +140,7 @@ describe('a follower', { concurrency: false }, () => {
     socket.destroy();
   });
 
-  test('forwards a streamed file upload', { tier: 'slow' }, async () => {
+  test('forwards a streamed file upload', { list: 'test-long' }, async () => {
     const store = await startS3();
     await root.ok(
       `CREATE STORAGE away TYPE s3 BUCKET '${store.bucket}' ` +
@@ -287,7 +287,7 @@ describe('a follower', { concurrency: false }, () => {
     await first.start();
   });
 
-  test('reports its status when the quorum is lost', { tier: 'slow', timeout: 60_000 }, async () => {
+  test('reports its status when the quorum is lost', { list: 'test-long', timeout: 60_000 }, async () => {
     await Promise.all(nodes.filter((n) => n !== follower).map((n) => n.kill()));
     for (const path of ['/health', '/v1/api/cluster/health']) {
       await eventually(async () => assert.equal((await fetch(follower.url + path)).status, 503), 30_000);
@@ -352,7 +352,7 @@ test('the traffic between nodes contains no password, token or statement', async
 });
 
 test("a request is not forwarded to a peer without the cluster's secret or a valid certificate", {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const trusted = createCertificate();
   const impostors = [

@@ -1,6 +1,7 @@
 // Tests repeated leadership changes during operations that span several commits.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster, untilHealthy } from '../lib/cluster.js';

@@ -1,7 +1,7 @@
 // Tests a node that stops responding while its connections stay open, as after a network failure or a hang. Other nodes
 // and clients must not wait for it.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Auth, createClient, LogLevel } from '@kalamdb/client';

@@ -1,7 +1,7 @@
 // Tests large operations sent through a follower: COPY, kalam import, large writes and restores. With KL_IT_SCALE=100
 // the data exceeds 1 GB, which must not cause an election or high memory use.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';

@@ -163,7 +163,9 @@ describe('cluster membership', { concurrency: false }, () => {
     assert.deepEqual(await four.root().rows('SELECT id FROM m.t ORDER BY id'), [[1], [2]]);
   });
 
-  test('the new member is found after a full restart, and the removed node is notified', { tier: 'slow' }, async () => {
+  test('the new member is found after a full restart, and the removed node is notified', {
+    list: 'test-long',
+  }, async () => {
     const three = [nodes[0], nodes[2], nodes[3]];
     await Promise.all(three.map((n) => n.kill()));
     await Promise.all(three.map((n) => n.start()));
@@ -174,7 +176,9 @@ describe('cluster membership', { concurrency: false }, () => {
     await assert.rejects(nodes[1].start(), /kalamdb-server: node 2 was removed from the cluster.*CLUSTER JOIN 2/);
   });
 
-  test('a removed node stays out even with an empty data directory, until CLUSTER JOIN', { tier: 'slow' }, async () => {
+  test('a removed node stays out even with an empty data directory, until CLUSTER JOIN', {
+    list: 'test-long',
+  }, async () => {
     rmSync(nodes[1].dataDir, { recursive: true });
     await nodes[1].start();
     await eventually(
@@ -187,7 +191,7 @@ describe('cluster membership', { concurrency: false }, () => {
     await allActive([1, 2, 3, 4]);
   });
 
-  test('a leader that is removed transfers leadership first', { tier: 'slow' }, async () => {
+  test('a leader that is removed transfers leadership first', { list: 'test-long' }, async () => {
     await makeLeader(nodes[3]);
     await nodes[3].root().ok('CLUSTER REMOVE 4');
     assert.equal((await nodes[3].wait()).code, 1);
@@ -197,7 +201,7 @@ describe('cluster membership', { concurrency: false }, () => {
   });
 
   // This test is long because each join waits nine seconds for a response.
-  test('failed joins of unreachable nodes do not use up member slots', { tier: 'long' }, async () => {
+  test('failed joins of unreachable nodes do not use up member slots', { list: 'qualify' }, async () => {
     const root = (await findLeader(nodes)).root();
     await Promise.all(
       [11, 12, 13, 14, 15, 16, 17].map((id) =>

@@ -1,5 +1,6 @@
 // Tests the multiplexed connection on which a follower forwards HTTP requests and PostgreSQL statements. Each node has
 // one event loop, and a TCP proxy in front of its api_addr that can delay responses and break connections.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
 import { once } from 'node:events';

@@ -1,6 +1,6 @@
 // Nodes whose data directory is an old copy or is corrupt, and failures while a follower forwards a request.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { request } from 'node:http';

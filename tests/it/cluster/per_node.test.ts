@@ -1,7 +1,7 @@
 // Tests state that is local to each node of a cluster: running queries, transactions and subscriptions, audit and
 // session records, read staleness, and search indexes.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { Agent, request } from 'node:http';

@@ -43,14 +43,14 @@ before(async () => {
 });
 after(() => Promise.all(nodes.map((n) => n.stop())));
 
-test('a cluster has no test databases', { tier: 'slow' }, async () => {
+test('a cluster has no test databases', { list: 'test-long' }, async () => {
   const wire = await connect(leader);
   await assert.rejects(wire.rows('CREATE DATABASE test_x'), /0A000.*cluster/);
   await assert.rejects(wire.rows('DROP DATABASE IF EXISTS test_x'), /0A000.*cluster/);
   wire.close();
 });
 
-test('a forwarded result can exceed the size of a message between nodes', { tier: 'slow' }, async () => {
+test('a forwarded result can exceed the size of a message between nodes', { list: 'test-long' }, async () => {
   const wire = await connect(followers[0]);
   await wire.rows('BEGIN ISOLATION LEVEL REPEATABLE READ'); // such a transaction runs on the leader
   const { ids, bytes } = await readIds(wire, "SELECT i, repeat('x', 10000) FROM generate_series(1, 7000) g(i)");
@@ -245,7 +245,9 @@ test('statements that followers forward wait for table locks, and obey lock_time
   b.close();
 });
 
-test('an advisory lock has at most one holder in the cluster, even if the leader fails', { tier: 'slow' }, async () => {
+test('an advisory lock has at most one holder in the cluster, even if the leader fails', {
+  list: 'test-long',
+}, async () => {
   const [atLeader, holder, other] = await Promise.all([leader, ...followers].map(connect));
   const tryLock = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);
   await holder.rows('SELECT pg_advisory_lock(1)');
@@ -281,7 +283,7 @@ test('an advisory lock has at most one holder in the cluster, even if the leader
   await findRoles();
 });
 
-test('a function waits for the advisory locks of followers, until they expire', { tier: 'long' }, async () => {
+test('a function waits for the advisory locks of followers, until they expire', { list: 'qualify' }, async () => {
   const [atLeader, holder, other] = await Promise.all([leader, ...followers].map(connect));
   await atLeader.rows(`CREATE FUNCTION take(k INT) RETURNS INT LANGUAGE plpgsql AS
     $$ BEGIN PERFORM pg_advisory_xact_lock(k); RETURN k; END $$`);
@@ -306,7 +308,7 @@ test('a function waits for the advisory locks of followers, until they expire', 
   await findRoles();
 });
 
-test("an idle backend keeps its locks until its connection's node fails", { tier: 'long' }, async () => {
+test("an idle backend keeps its locks until its connection's node fails", { list: 'qualify' }, async () => {
   const [atLeader, survivor] = await Promise.all([leader, followers[1]].map(connect));
   await survivor.rows(`BEGIN; ${insert(900)}`);
   for (const [i, restartsAtOnce] of [false, true].entries()) {
@@ -326,7 +328,7 @@ test("an idle backend keeps its locks until its connection's node fails", { tier
   [atLeader, survivor].forEach((wire) => wire.close());
 });
 
-test('an idle backend keeps its locks if the clock steps back', { tier: 'long' }, async (t) => {
+test('an idle backend keeps its locks if the clock steps back', { list: 'qualify' }, async (t) => {
   const clock = adjustableClock();
   const cluster = await startCluster({ env: clock.env });
   t.after(() => Promise.all(cluster.map((n) => n.stop())));

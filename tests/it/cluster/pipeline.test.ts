@@ -257,7 +257,7 @@ test('a rejected proposal fails the commands that have read it, and subscription
   assert.match(leader.log(), /fault point cluster.propose/);
 });
 
-test('no client sees a commit that an isolated leader loses', { tier: 'slow' }, async (t) => {
+test('no client sees a commit that an isolated leader loses', { list: 'test-long' }, async (t) => {
   const links = new Links(DELAY_MS);
   const nodes = await startCluster({}, undefined, links);
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
@@ -272,7 +272,7 @@ test('no client sees a commit that an isolated leader loses', { tier: 'slow' }, 
   assert.ok((await scrape(leader.url)).get('cluster_commit_unknown_total') > 1, 'the commits have overlapped');
 });
 
-test('PUBLISH, ACK and STREAM writes under a policy do not stall the pipeline', { tier: 'slow' }, async (t) => {
+test('PUBLISH, ACK and STREAM writes under a policy do not stall the pipeline', { list: 'test-long' }, async (t) => {
   const links = new Links(4 * DELAY_MS);
   const nodes = await startCluster({}, undefined, links);
   t.after(() => Promise.all(nodes.map((node) => node.stop())));

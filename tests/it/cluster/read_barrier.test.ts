@@ -1,4 +1,5 @@
 // Tests that a read on a follower completes its read barrier without waiting for the leader's next heartbeat.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';

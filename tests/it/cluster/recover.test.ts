@@ -1,5 +1,6 @@
 // Tests the loss of two of three nodes. The survivor reports the lost quorum, is recovered with --cluster-recover, and
 // rejects the other two when they return with old data.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { readdirSync, rmSync } from 'node:fs';
 import { after, before } from 'node:test';
@@ -70,7 +71,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
     assert.deepEqual(await ids(survivor), [1, 3]);
   });
 
-  test('permanently rejects nodes that return with data from before the recovery', { tier: 'slow' }, async () => {
+  test('permanently rejects nodes that return with data from before the recovery', { list: 'test-long' }, async () => {
     // the nodes may exit before they start listening
     await Promise.all(lost.map((n) => n.start().catch(() => undefined)));
     for (const [i, old] of lost.entries()) {
@@ -90,7 +91,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
     await survivor.start();
   });
 
-  test('accepts those nodes again once their data directories are empty', { tier: 'slow' }, async () => {
+  test('accepts those nodes again once their data directories are empty', { list: 'test-long' }, async () => {
     await eventually(
       async () =>
         // purge the log, so that the wiped nodes need a snapshot transfer
@@ -114,7 +115,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
   });
 });
 
-test('a recovery reports missing archived files', { tier: 'slow' }, async (t) => {
+test('a recovery reports missing archived files', { list: 'test-long' }, async (t) => {
   const pair = await startCluster({ size: 2 });
   const stop = () => Promise.all(pair.map((n) => n.alive() && n.stop()));
   t.after(stop);

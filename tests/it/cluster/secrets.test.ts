@@ -103,7 +103,7 @@ test('the secret can be rotated one node at a time without client errors', async
   assert.equal(await count(nodes[0]), String(rows));
 });
 
-test('a node with a different secret is reported by all nodes', { tier: 'slow' }, async () => {
+test('a node with a different secret is reported by all nodes', { list: 'test-long' }, async () => {
   nodes[2].configure(secrets(oldSecret));
   await nodes[2].restart();
   for (const node of nodes) {
@@ -115,7 +115,7 @@ test('a node with a different secret is reported by all nodes', { tier: 'slow' }
   nodes[2].configure(secrets(newSecret));
 });
 
-test('settings that differ between nodes are reported', { tier: 'slow' }, async () => {
+test('settings that differ between nodes are reported', { list: 'test-long' }, async () => {
   const names = 'storage.credentials_secret, auth.jwt_expiry_hours';
   const differ = (node: Server) => node.root().rows('SELECT settings_differ FROM system.cluster ORDER BY node_id');
   nodes[2].configure({ 'storage.credentials_secret': 'only here '.repeat(4), 'auth.jwt_expiry_hours': 5 });
@@ -160,7 +160,7 @@ test('all nodes can change their addresses at once', async () => {
   }
 });
 
-test('a two-node cluster logs a warning at startup', { tier: 'slow' }, async () => {
+test('a two-node cluster logs a warning at startup', { list: 'test-long' }, async () => {
   const server = await Server.start({
     config: {
       ...secrets(newSecret),

@@ -1,6 +1,6 @@
 // Tests a cluster whose disks complete every sync, but slowly. tests/sim covers the timeouts and the lease.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';

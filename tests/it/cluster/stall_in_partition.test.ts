@@ -1,7 +1,7 @@
 // Tests a leader whose disk stalls while it reaches only one of its followers. These tests are separate from
 // stalled_disks.test.ts, because the proxies would slow down its large commit.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -42,7 +42,7 @@ test('the leader resigns if its followers reach each other', async () => {
   await (await findLeader(followers)).root().ok('CREATE SHARED TABLE t (id INT PRIMARY KEY)');
 });
 
-test('the leader stays if its followers do not reach each other', { tier: 'long' }, async () => {
+test('the leader stays if its followers do not reach each other', { list: 'qualify' }, async () => {
   links.isolate(idOf(followers[0]));
   writeFileSync(stallFile(idOf(leader)), '');
   await sleep(8000); // the duration of the fault

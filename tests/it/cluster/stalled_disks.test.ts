@@ -1,7 +1,7 @@
 // Tests a cluster whose disks stop completing writes. It continues without a minority of such nodes, and otherwise
 // waits without an election.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -114,7 +114,7 @@ test('a node sends no vote that is not on its disk', async () => {
   await leader.start();
 });
 
-test('a stalled leader stays if the others have no quorum', { tier: 'long' }, async () => {
+test('a stalled leader stays if the others have no quorum', { list: 'qualify' }, async () => {
   await followers[0].stop();
   stall(leader);
   await assertUndisturbed(() => sleep(8000)); // the duration of the fault
@@ -122,7 +122,7 @@ test('a stalled leader stays if the others have no quorum', { tier: 'long' }, as
   await followers[0].start();
 });
 
-test('a stall of all disks causes no election', { tier: 'long' }, async (t) => {
+test('a stall of all disks causes no election', { list: 'qualify' }, async (t) => {
   const inserts = new Inserts(nodes, 't');
   t.after(() => inserts.stop());
   await inserts.awaitMore();
@@ -138,7 +138,7 @@ test('a stall of all disks causes no election', { tier: 'long' }, async (t) => {
   await inserts.check();
 });
 
-test('slow disks cause no election', { tier: 'long' }, async (t) => {
+test('slow disks cause no election', { list: 'qualify' }, async (t) => {
   writeFileSync(delayFile, '500');
   const inserts = new Inserts(nodes, 't');
   t.after(() => inserts.stop());
@@ -146,7 +146,7 @@ test('slow disks cause no election', { tier: 'long' }, async (t) => {
   await inserts.check();
 });
 
-test('a commit of 100 MB causes no election', { tier: 'long' }, async () => {
+test('a commit of 100 MB causes no election', { list: 'qualify' }, async () => {
   await assertUndisturbed(async () => {
     await leader.root().ok('INSERT INTO t SELECT -i, repeat(md5(i::text), 3200) FROM generate_series(2, 1001) g(i)');
     await assertSameData(nodes);

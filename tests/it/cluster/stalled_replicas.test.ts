@@ -83,7 +83,7 @@ test('uploads wait for a quorum without delaying queries', async () => {
   await uploads;
 });
 
-test('an upload fails if no follower stores it, and leaves no file', { tier: 'long' }, async () => {
+test('an upload fails if no follower stores it, and leaves no file', { list: 'qualify' }, async () => {
   const earlier = stored(leader);
   followers.forEach(stall);
   const reply = await upload(leader.root(), insert(), { doc: 'alone' });

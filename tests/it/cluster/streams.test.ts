@@ -1,6 +1,6 @@
 // Tests STREAM tables in a cluster. Every node has their rows, and the rows survive a leader failure.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';

@@ -1,6 +1,6 @@
 // Tests topics in a cluster. Consumers can use any node, and keep their in-flight messages across leader changes.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';

@@ -336,8 +336,8 @@ async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
   await cell.verify(action.mayLoseRecentRows);
 }
 
-function testCell(name: string, tier: Options['tier'], body: (cell: Cell) => Promise<void>): void {
-  test(name, { tier, timeout: 3 * PATIENCE_MS }, async (t) => {
+function testCell(name: string, list: Options['list'], body: (cell: Cell) => Promise<void>): void {
+  test(name, { list, timeout: 3 * PATIENCE_MS }, async (t) => {
     const cell = new Cell();
     t.after(() => cell.close());
     await body(cell);
@@ -393,7 +393,7 @@ describe('a leadership transfer', () => {
 
   for (const role of ['leader', 'target'] as const) {
     const name = `keeps the STREAM rows if the ${role} restarts and wins the next election`;
-    testCell(name, role === 'leader' ? undefined : 'slow', async (cell) => {
+    testCell(name, role === 'leader' ? undefined : 'test-long', async (cell) => {
       await cell.open();
       const { leader, bystander } = cell;
       const restarted = cell[role];
@@ -416,17 +416,17 @@ describe('a leadership transfer', () => {
     });
   }
 
-  // Besides SAMPLE, the tier `slow` crosses each action with one step.
+  // Besides SAMPLE, `make test-long` crosses each action with one step.
   for (const [a, [actionName, action]] of Object.entries(actions).entries()) {
     for (const [s, [stepName, step]] of Object.entries(steps).entries()) {
       const name = `${stepName}, ${actionName}`;
-      const tier = s === (a + 4) % Object.keys(steps).length ? 'slow' : 'long';
-      testCell(name, SAMPLE.includes(name) ? undefined : tier, (cell) => cross(cell, step, action));
+      const list = s === (a + 4) % Object.keys(steps).length ? 'test-long' : 'qualify';
+      testCell(name, SAMPLE.includes(name) ? undefined : list, (cell) => cross(cell, step, action));
     }
   }
 });
 
-describe('a leadership transfer in one of two groups', { tier: 'slow' }, () => {
+describe('a leadership transfer in one of two groups', { list: 'test-long' }, () => {
   let cluster: Sharded;
   before(async () => {
     cluster = await startGroups([3], config, { env: replaceableFaults });
@@ -438,7 +438,7 @@ describe('a leadership transfer in one of two groups', { tier: 'slow' }, () => {
 
   for (const [a, direction] of ['out of', 'into'].entries()) {
     for (const [s, [stepName, step]] of Object.entries(steps).entries()) {
-      testCell(`${stepName}, a shard move ${direction} the group`, s === a + 2 ? 'slow' : 'long', (cell) =>
+      testCell(`${stepName}, a shard move ${direction} the group`, s === a + 2 ? 'test-long' : 'qualify', (cell) =>
         cross(cell, step, moveShard(direction === 'into')),
       );
     }

@@ -1,6 +1,6 @@
 // Tests that only the leader sends webhooks, and that a new leader continues where the previous one stopped.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';

@@ -1,6 +1,7 @@
 // Kills the server with SIGKILL at random times while clients write concurrently. After each restart, every
 // acknowledged write is present exactly once, every statement is atomic, `_seq` has not decreased, and a subscriber
 // that resumes ends up with exactly the table's contents.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';

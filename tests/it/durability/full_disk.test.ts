@@ -1,6 +1,7 @@
 // Tests a full disk, using a small tmpfs. A rejected write reports DISK_FULL and changes nothing. Reads and live
 // queries keep working, and writes resume without a restart as soon as there is space. No acknowledged write is lost,
 // even after kill -9.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { closeSync, existsSync, openSync, readdirSync, readFileSync, rmSync, statfsSync, writeSync } from 'node:fs';
@@ -117,7 +118,10 @@ test('writes fail while another process fills the disk, and resume when space is
   await root.ok("INSERT INTO d.t VALUES (3, 'z')");
 });
 
-test("DELETE and DROP TABLE still work when the server's own rows fill the disk", { tier: 'slow', skip }, async () => {
+test("DELETE and DROP TABLE still work when the server's own rows fill the disk", {
+  list: 'test-long',
+  skip,
+}, async () => {
   let rows = 0;
   const more = (): Promise<Reply> => root.sql(`INSERT INTO d.t VALUES ${row(rows, 200_000)}`);
   let reply = await more();
@@ -133,7 +137,7 @@ test("DELETE and DROP TABLE still work when the server's own rows fill the disk"
   await runWithRetry('CREATE TABLE d.t (id BIGINT PRIMARY KEY)');
 });
 
-test('uploads leave free space for rows', { tier: 'slow', skip }, async () => {
+test('uploads leave free space for rows', { list: 'test-long', skip }, async () => {
   await root.ok('CREATE TABLE d.files (id BIGINT PRIMARY KEY, f FILE, g FILE)');
   let least = free();
   const sampler = setInterval(() => (least = Math.min(least, free())), 1);
@@ -147,7 +151,7 @@ test('uploads leave free space for rows', { tier: 'slow', skip }, async () => {
   await root.ok('DROP TABLE d.files');
 });
 
-test('a large statement is atomic when the disk fills while it runs', { tier: 'slow', skip }, async () => {
+test('a large statement is atomic when the disk fills while it runs', { list: 'test-long', skip }, async () => {
   const text = 'md5(i::text) || md5((-i)::text) || md5((2 * i)::text)';
   const rows = 15_000; // enough rows for the commit to ingest them as SST files
   const count = async () => Number(await root.value('SELECT count(*) FROM d.many'));
@@ -193,7 +197,7 @@ class Writer {
   }
 }
 
-test('writes survive a repeatedly full disk and kill -9', { tier: 'slow', skip, timeout: 300_000 }, async () => {
+test('writes survive a repeatedly full disk and kill -9', { list: 'test-long', skip, timeout: 300_000 }, async () => {
   for (let round = 0; round < scaled(2); round++) {
     const writers = [0, 1, 2, 3].map((w) => new Writer((round * 4 + w) * 1_000_000));
     const all = Promise.all(writers.map((w) => w.run()));

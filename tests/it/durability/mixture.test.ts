@@ -2,7 +2,7 @@
 // subscribe, flush and run backups. The result of each statement depends on timing and is not checked. The test fails
 // on an internal error, a server crash, or an inconsistent data directory.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkData } from '../lib/cold.js';

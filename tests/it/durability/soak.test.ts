@@ -6,7 +6,7 @@
 //
 // Runs alone: it times statements, and uses all processors.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import { test } from 'node:test';

@@ -3,7 +3,8 @@
 // expected values. An unacknowledged statement must be applied completely or not at all. After the restart, every index
 // must be completed or removed, and must return the same rows as a scan.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';

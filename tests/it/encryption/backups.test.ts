@@ -231,7 +231,9 @@ test('a table or a tenant is restored only with the right keyring', async (t) =>
   assert.equal(await other.root().value('SELECT pages_not_copied::int FROM system.encryption'), 1);
 });
 
-test("a cluster's log separates an erased account from a new one with the same name", { tier: 'slow' }, async (t) => {
+test("a cluster's log separates an erased account from a new one with the same name", {
+  list: 'test-long',
+}, async (t) => {
   const [nodes, server] = await Promise.all([startCluster({ config: { 'encryption.master_key': MASTER } }), start(t)]);
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
   const leader = await findLeader(nodes),
@@ -265,7 +267,7 @@ test("a cluster's log separates an erased account from a new one with the same n
   assert.deepEqual(filesWith(base, 'canary'), []);
 });
 
-test('a modified, relabeled or dropped block is an error', { tier: 'slow' }, async () => {
+test('a modified, relabeled or dropped block is an error', { list: 'test-long' }, async () => {
   assert.match(tool('--verify-backup', backup).text, /^0 [^]*the checksums match/);
   assert.match(tool('--verify-backup', backup, '--keyring', keys).text, /^0 [^]*The log has[^]*3 erased user/);
   const changes = [
@@ -314,7 +316,7 @@ test('--unseal decrypts uploads, Parquet files and exports, except those of eras
 });
 
 test('a plaintext backup is restored with a warning, and its log ends when encryption is enabled', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const server = await start(t, ''),
     root = server.root();

@@ -22,7 +22,7 @@ import type { Client } from '../lib/http.js';
 import { startGcs } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { type Config, makeTempDir, Server } from '../lib/server.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 const CANARY = 'qzvxjcanary';
@@ -100,8 +100,8 @@ async function tamper(file: string, others: string[], check: () => Promise<unkno
 
 describe('encrypted files', { concurrency: 3 }, () => {
   for (const count of [1, 3]) {
-    const tier = slowIf(count > 1);
-    test(`reveal no value, file name or user on ${count} server(s), and are erased`, { tier }, async (t) => {
+    const list = longIf(count > 1);
+    test(`reveal no value, file name or user on ${count} server(s), and are erased`, { list }, async (t) => {
       const nodes = count === 1 ? [await Server.start({ config })] : await startCluster({ config });
       t.after(() => Promise.all(nodes.map((node) => node.kill())));
       const leader = count === 1 ? nodes[0]! : await findLeader(nodes),
@@ -217,7 +217,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     }
   });
 
-  test('are decrypted for DuckDB only while a statement runs', { tier: 'slow' }, async (t) => {
+  test('are decrypted for DuckDB only while a statement runs', { list: 'test-long' }, async (t) => {
     const { server, root, user } = await start(t, { 'execution.executor': 'duckdb' });
     await insert(user, 1, 12000);
     await flush(root, 'default.t', WAIT_MS);
@@ -246,7 +246,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')), []);
   });
 
-  test('include staged uploads, objects in a bucket and their cached copies', { tier: 'slow' }, async (t) => {
+  test('include staged uploads, objects in a bucket and their cached copies', { list: 'test-long' }, async (t) => {
     const { server, root, user } = await start(t),
       store = await startGcs();
     t.after(() => store.stop());
@@ -279,7 +279,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     assert.deepEqual(filesWith(server.dataDir, CANARY), []);
   });
 
-  test('coexist with plaintext files', { tier: 'slow' }, async (t) => {
+  test('coexist with plaintext files', { list: 'test-long' }, async (t) => {
     // The fault point keeps the job from encrypting them.
     const { server, root, user } = await start(t, { 'encryption.master_key': '' }, 'encryption.commit:1+');
     await put(user, 1);
@@ -305,7 +305,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     assert.deepEqual(stored(server, 'storage', 'exports'), []);
   });
 
-  test('are restored from a backup and its log', { tier: 'slow' }, async (t) => {
+  test('are restored from a backup and its log', { list: 'test-long' }, async (t) => {
     const { root, user } = await start(t),
       small = Buffer.from(CANARY);
     await put(user, 1);
@@ -325,7 +325,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     assert.deepEqual([await body(get(user, 2)), await body(get(root, 2))], [small, small]);
   });
 
-  test('end a segment at about 64 MiB', { tier: 'long' }, async (t) => {
+  test('end a segment at about 64 MiB', { list: 'qualify' }, async (t) => {
     const { server, root, user } = await start(t);
     for (let id = 0; id < 400; id++) {
       await user.ok('INSERT INTO t (id, v) VALUES ($1, $2)', [id, randomBytes(256 << 10).toString('base64')]);

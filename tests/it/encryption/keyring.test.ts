@@ -99,7 +99,7 @@ describe('the keyring', { concurrency: true }, () => {
     assert.notEqual(await erase(root, dir, 'ann'), first);
   });
 
-  test('delays an erasure while it is unavailable, but not a sign-up', { tier: 'slow' }, async (t) => {
+  test('delays an erasure while it is unavailable, but not a sign-up', { list: 'test-long' }, async (t) => {
     const { server, root, dir } = await start(t);
     renameSync(dir, `${dir}.unmounted`);
     await root.all("DROP USER 'ann' IMMEDIATELY; CREATE USER 'bob' REUSE NAME");
@@ -118,7 +118,7 @@ describe('the keyring', { concurrency: true }, () => {
     assert.equal(keysIn(dir).size, PAGE - 1);
   });
 
-  test('keeps its pages and destroyed keys if the data directory is rolled back', { tier: 'slow' }, async (t) => {
+  test('keeps its pages and destroyed keys if the data directory is rolled back', { list: 'test-long' }, async (t) => {
     const { server, root, dir } = await start(t),
       old = join(server.dir, 'old');
     await server.stop();
@@ -154,7 +154,7 @@ describe('the keyring', { concurrency: true }, () => {
     assert.deepEqual(keysIn(dir), before);
   });
 
-  test('rejects unsafe locations, and can leave a broken one', { tier: 'slow' }, async (t) => {
+  test('rejects unsafe locations, and can leave a broken one', { list: 'test-long' }, async (t) => {
     const [{ server, root, dir }, other] = await Promise.all([start(t), start(t)]),
       keys = keysIn(dir);
     await root.fail(setTo(join(server.dataDir, 'keys')), undefined, /cannot be stored in or below/);
@@ -169,7 +169,9 @@ describe('the keyring', { concurrency: true }, () => {
     assert.equal(await root.value("SELECT count(*)::int FROM system.audit_log WHERE action = 'ALTER_ENCRYPTION'"), 3);
   });
 
-  test('moves to a bucket, and survives a move to another name of the same location', { tier: 'slow' }, async (t) => {
+  test('moves to a bucket, and survives a move to another name of the same location', {
+    list: 'test-long',
+  }, async (t) => {
     const [{ root, dir }, store] = await Promise.all([start(t), startGcs()]),
       names = keyringFiles(dir);
     t.after(() => store.stop());
@@ -224,7 +226,9 @@ describe('the keyring', { concurrency: true }, () => {
     assert.ok(![...keys.values()].some((key) => all.includes(key)));
   });
 
-  test('is repaired by a new leader, and a recovered cluster assigns no key twice', { tier: 'slow' }, async (t) => {
+  test('is repaired by a new leader, and a recovered cluster assigns no key twice', {
+    list: 'test-long',
+  }, async (t) => {
     const nodes = await startCluster({ config }),
       dir = join(makeTempDir(), 'keys');
     t.after(() => Promise.all(nodes.map((node) => node.kill())));

@@ -103,7 +103,7 @@ describe('an encrypted store', { concurrency: true }, () => {
     assert.deepEqual(filesWith(store, 'xkwlater'), []);
   });
 
-  test('is replicated, and a node with another key is rejected', { tier: 'slow' }, async (t) => {
+  test('is replicated, and a node with another key is rejected', { list: 'test-long' }, async (t) => {
     const nodes = await startCluster({ config: { 'encryption.master_key': masterKey('a') } });
     t.after(() => Promise.all(nodes.map((node) => node.kill())));
     const leader = await findLeader(nodes),

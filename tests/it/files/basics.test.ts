@@ -1,4 +1,5 @@
 // Tests FILE columns: uploads in multipart requests, downloads, and access control.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';

@@ -91,7 +91,7 @@ test('a migration moves files, and a copy that is impossible fails', async (t) =
   assert.equal(await read(root, 'moved', await add(bob, 's2', 2, 'audited')), 'audited');
 });
 
-test('an uncommitted copy survives a sweep, but no rollback or crash', { tier: 'slow' }, async (t) => {
+test('an uncommitted copy survives a sweep, but no rollback or crash', { list: 'test-long' }, async (t) => {
   const { server, ann, untilStored } = await start(t);
   const file = await add(ann, 'u1', 1, 'text');
   const copy = (table: string) => `INSERT INTO ${table} SELECT id, reader, f FROM u1`;
@@ -123,7 +123,7 @@ test('copies count toward quotas, once for each partition', async (t) => {
   assert.match(checkData(server.dataDir), /no problems found/);
 });
 
-test('an encrypted copy survives the erasure of its first owner, and a restore', { tier: 'slow' }, async (t) => {
+test('an encrypted copy survives the erasure of its first owner, and a restore', { list: 'test-long' }, async (t) => {
   const dir = makeTempDir();
   const { root, ann, bob, untilStored } = await start(t, ENCRYPTED);
   await root.ok(`ALTER ENCRYPTION SET KEYRING TO '${dir}/keys'`);
@@ -144,7 +144,7 @@ test('an encrypted copy survives the erasure of its first owner, and a restore',
 
 const skip = isSanitized && 'moving the clock needs LD_PRELOAD';
 for (const [name, config] of Object.entries({ plaintext: {}, encrypted: ENCRYPTED })) {
-  test(`random copies, moves and deletions of ${name} files`, { tier: 'slow', skip }, async (t) => {
+  test(`random copies, moves and deletions of ${name} files`, { list: 'test-long', skip }, async (t) => {
     const random = seeded(`copies of ${name} files`);
     const clock = adjustableClock();
     const { server, root, untilStored } = await start(t, config, clock.env);

@@ -9,7 +9,7 @@ import { download, filesBelow, uploadFails, storedName, upload, uploadOk, type R
 import type { Client } from '../lib/http.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 
 const points = [
@@ -75,8 +75,8 @@ describe('files with fault injection', { concurrency: 2 }, () => {
   const random = seeded('files and faults');
   for (const point of points) {
     for (const suffix of ['', '!']) {
-      const tier = slowIf(point !== 'store.commit' && point + suffix !== 'garbage.remove!');
-      test(`rows and files stay consistent after a ${suffix ? 'crash' : 'failure'} at ${point}`, { tier }, async () => {
+      const list = longIf(point !== 'store.commit' && point + suffix !== 'garbage.remove!');
+      test(`rows and files stay consistent after a ${suffix ? 'crash' : 'failure'} at ${point}`, { list }, async () => {
         for (let round = 0; round < scaled(1); round++) {
           const server = await Server.start();
           await setUp(server.root());

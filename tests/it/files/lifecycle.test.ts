@@ -146,7 +146,7 @@ describe('files and their rows', { concurrency: false }, () => {
   });
 
   test('a table that is recreated during uploads references no file of the dropped table', {
-    tier: 'slow',
+    list: 'test-long',
   }, async () => {
     const create = 'CREATE TABLE f.anew (id BIGINT PRIMARY KEY, scan FILE)';
     await root.ok(create);
@@ -225,7 +225,7 @@ test("files count against their user's quota until they are removed", async () =
 
 // Kills the server at random times during uploads.
 test('a killed server leaves no file without a row, and no row without a file', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'server internals',
 }, async () => {
   const random = seeded('files');
@@ -326,7 +326,7 @@ describe('files in a remote storage', { concurrency: false }, () => {
 
   test('an unreachable storage fails the statement, and the server keeps running', {
     singleGroup: 'earlier test',
-    tier: 'slow',
+    list: 'test-long',
   }, async () => {
     await proxy.inject({ kind: 'refuse' });
     await uploadFails('OVERLOADED', /is not responding/, root, insert, { a: 'x' }, [2]);

@@ -2,7 +2,7 @@
 // must contain no file that has been unreferenced for longer than the retention period of deleted rows. The test
 // advances the server's clock in steps.
 //
-// Options: { tier: 'slow', singleGroup: 'server internals' }
+// Options: { list: 'test-long', singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';

@@ -60,7 +60,7 @@ const peak = () => Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid
 
 describe('uploads', { concurrency: false }, () => {
   test('uploading and downloading a large file uses less than 64 MB of memory', {
-    tier: 'slow',
+    list: 'test-long',
     singleGroup: 'server internals',
   }, async () => {
     const piece = Buffer.alloc(1 << 20, 'All work and no play makes Jack a dull boy. ');
@@ -166,7 +166,7 @@ describe('uploads', { concurrency: false }, () => {
   });
 
   // This test is last, because its short timeout would also close the other tests' connections during a pause.
-  test('an upload that stalls times out, and leaves nothing', { tier: 'slow' }, async () => {
+  test('an upload that stalls times out, and leaves nothing', { list: 'test-long' }, async () => {
     server.configure({ 'performance.keepalive_timeout': 2 });
     await server.restart();
     const before = allFiles();

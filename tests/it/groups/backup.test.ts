@@ -108,7 +108,7 @@ test('a backup of three groups restores on two groups', async (t) => {
   assert.deepEqual(await stateOf([second, first, second]), original);
 });
 
-test('it restores on one server, whose backup restores on three groups', { tier: 'slow' }, async () => {
+test('it restores on one server, whose backup restores on three groups', { list: 'test-long' }, async () => {
   const single = await Server.start();
   await run(single, `RESTORE DATABASE FROM '${backups}/three'`);
   assert.deepEqual(await stateOf([single, single, single]), original);
@@ -162,7 +162,7 @@ test('a backup fails if the groups do not share its directory', async () => {
   assert.match(await run(zero, "BACKUP DATABASE TO 'relative'", 'failed'), /group \d cannot access the backup/);
 });
 
-test('the pending messages of all groups and their logs are restored', { tier: 'slow' }, async (t) => {
+test('the pending messages of all groups and their logs are restored', { list: 'test-long' }, async (t) => {
   const root = zero.root();
   const consume = (server: Server, group: string) =>
     server.root().objects(`CONSUME FROM q.work GROUP '${group}' LIMIT 100`);
@@ -215,7 +215,7 @@ test('the pending messages of all groups and their logs are restored', { tier: '
 });
 
 test('a restore survives the crashes of groups in each phase, and a backup fails cleanly', {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   const [node] = cluster.groups[2];
   const crashDuring = async (sql: string, fault: string, withZero = false) => {
@@ -250,7 +250,7 @@ test('a restore survives the crashes of groups in each phase, and a backup fails
   assert.deepEqual(await currentState(), original);
 });
 
-test('a scheduled backup in a bucket restores', { tier: 'long' }, async (t) => {
+test('a scheduled backup in a bucket restores', { list: 'qualify' }, async (t) => {
   const store = await startS3();
   t.after(() => store.stop());
   const state = await currentState();
@@ -268,7 +268,7 @@ test('a scheduled backup in a bucket restores', { tier: 'long' }, async (t) => {
   assert.deepEqual(await currentState(), state);
 });
 
-test('the logs of all groups restore a point in time, up to the next shard move', { tier: 'long' }, async (t) => {
+test('the logs of all groups restore a point in time, up to the next shard move', { list: 'qualify' }, async (t) => {
   const root = zero.root();
   const now = () => root.value('SELECT now()::TEXT');
   await root.ok(`CREATE BACKUP SCHEDULE logged TO '${backups}/logged' EVERY '1 day' KEEP 2 WITH LOG`);

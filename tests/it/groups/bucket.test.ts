@@ -45,7 +45,7 @@ test('a bucket takes over the files of the data directory', async (t) => {
   await server.stop();
 });
 
-test('groups share a bucket', { tier: 'long' }, async (t) => {
+test('groups share a bucket', { list: 'qualify' }, async (t) => {
   const store = await startS3();
   const cluster = await startEightShards(settingsOf(store, 's3'));
   t.after(() => stopGroups(cluster).finally(() => store.stop()));

@@ -152,7 +152,7 @@ test("an agent's watch follows its user's shard", async () => {
 });
 
 test('temporary tables and erasures let a move finish, and it does not displace a scheduled backup', {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   const backups = makeStorageDir();
   const untilBackups = (n: number) =>
@@ -188,7 +188,7 @@ test('temporary tables and erasures let a move finish, and it does not displace 
 });
 
 test('more STREAM rows than fit in one message move with a shard, and reach a restarted group', {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   await root.all(`CREATE STREAM TABLE a.own (id INT PRIMARY KEY, body TEXT) WITH (TTL_SECONDS = 600);
     CREATE TABLE a.drafts (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 600)`);
@@ -209,7 +209,7 @@ test('more STREAM rows than fit in one message move with a shard, and reach a re
   assert.equal(await ann.value('SELECT sum(length(body)) FROM a.own'), `${74 * 900000}`);
 });
 
-test('a rebalance that makes no progress is a problem', { tier: 'long' }, async () => {
+test('a rebalance that makes no progress is a problem', { list: 'qualify' }, async () => {
   await one.kill();
   await root.ok('CLUSTER REBALANCE SHARDS');
   let hours = 0;

@@ -1,6 +1,6 @@
 // Tests outgoing connectors in a cluster with two groups. Ann is in group 1, and Bob in group 0.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, type TestContext } from 'node:test';
 import { SECRET } from '../lib/cluster.js';
@@ -97,7 +97,7 @@ test('a connector on an existing topic starts and ends in both groups', async (t
   }
 });
 
-test('retries are reported, and a dead letter stays in its shard', { tier: 'long' }, async (t) => {
+test('retries are reported, and a dead letter stays in its shard', { list: 'qualify' }, async (t) => {
   const receiver = await createHook(t, 'c');
   receiver.respond = (request) => (request.data.user === 'ann' ? 500 : 200);
   await write('c.t', 0);
@@ -111,7 +111,7 @@ test('retries are reported, and a dead letter stays in its shard', { tier: 'long
   );
 });
 
-test('webhooks and Kafka receive every change in order across moves and a crash', { tier: 'long' }, async (t) => {
+test('webhooks and Kafka receive every change in order across moves and a crash', { list: 'qualify' }, async (t) => {
   const receiver = await createHook(t, 'd');
   const kafka = await MockKafka.start();
   t.after(() => kafka.stop());
@@ -145,7 +145,7 @@ test('webhooks and Kafka receive every change in order across moves and a crash'
   }
 });
 
-test('the erasure of a user in another group is forwarded once', { tier: 'long' }, async (t) => {
+test('the erasure of a user in another group is forwarded once', { list: 'qualify' }, async (t) => {
   const receiver = await Receiver.start(t);
   await root.ok(`CREATE CONNECTOR a.gone FROM TOPIC auth.erasures TO WEBHOOK '${receiver.url}' WITH (private = true)`);
   await root.ok("DROP USER 'ann' IMMEDIATELY");

@@ -1,6 +1,6 @@
 // Tests that a group without contact to group 0 ends the subscriptions that depend on SHARED tables, and no others.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { Auth, core, createClient } from '@kalamdb/client';
@@ -107,7 +107,7 @@ test('subscriptions that depend on SHARED tables end and resume, and the others 
 });
 
 for (const group of [0, 1]) {
-  test(`an election in group ${group} ends no subscription`, { tier: 'long' }, async (t) => {
+  test(`an election in group ${group} ends no subscription`, { list: 'qualify' }, async (t) => {
     const leader = await findLeader(cluster.groups[group]);
     const others = cluster.groups[1].filter((node) => node !== leader);
     // After the previous test, a node refuses the subscription until it has heard from group 0 again.

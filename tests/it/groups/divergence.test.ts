@@ -7,11 +7,11 @@ import { through } from '../lib/groups.js';
 import { test } from '../lib/test.js';
 import { soon } from '../lib/webhooks.js';
 
-for (const [tier, name, nWrites] of [
+for (const [list, name, nWrites] of [
   [undefined, 'is behind another group', 0],
-  ['long', 'has reused the feed positions of another group', 30],
+  ['qualify', 'has reused the feed positions of another group', 30],
 ] as const) {
-  test(`an earlier copy of group 0 is suspended if it ${name}`, { tier }, async (t: TestContext) => {
+  test(`an earlier copy of group 0 is suspended if it ${name}`, { list }, async (t: TestContext) => {
     const { zero, one, root, ann, move } = await start(t);
     await root.ok('CREATE SHARED TABLE a.s (id INT PRIMARY KEY)');
     const rollBack = await saveCopy(zero, startNode);
@@ -33,7 +33,7 @@ for (const [tier, name, nWrites] of [
 }
 
 test('an earlier copy of another group marks a shard as lost that it gains without its data', {
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   const { one, root, ann, shard, move } = await start(t);
   const rollBack = await saveCopy(one, startNode);
@@ -46,7 +46,7 @@ test('an earlier copy of another group marks a shard as lost that it gains witho
 });
 
 for (const sql of ['CREATE UNIQUE INDEX by_x ON a.u (x)', 'BEGIN; CREATE UNIQUE INDEX by_x ON a.u (x); COMMIT']) {
-  test(`an earlier copy of another group is suspended if it has missed ${sql}`, { tier: 'long' }, async (t) => {
+  test(`an earlier copy of another group is suspended if it has missed ${sql}`, { list: 'qualify' }, async (t) => {
     const { one, root, ann, move } = await start(t);
     await root.ok('CREATE USER TABLE a.u (id INT PRIMARY KEY, x INT)');
     await ann.ok('INSERT INTO a.u VALUES (1, 5)');
@@ -67,7 +67,7 @@ for (const sql of ['CREATE UNIQUE INDEX by_x ON a.u (x)', 'BEGIN; CREATE UNIQUE 
 
 for (const sharding of [true, false]) {
   test(`a new database at the address of group 0 counts as offline, with sharding = ${sharding}`, {
-    tier: 'long',
+    list: 'qualify',
   }, async (t) => {
     const { zero, one, ann, move } = await start(t);
     await move(1);

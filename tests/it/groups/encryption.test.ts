@@ -1,6 +1,6 @@
 // Tests encryption at rest with several groups. Ann's shard is in group 1.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import type { TestContext } from 'node:test';
@@ -96,7 +96,7 @@ test('a group joins with the master key, and its files stay readable after a mov
   }
 });
 
-test('other clusters restore a backup and its log, without an erased user', { tier: 'long' }, async (t) => {
+test('other clusters restore a backup and its log, without an erased user', { list: 'qualify' }, async (t) => {
   const { zero } = await start(t, [1, 1], keys(OLD));
   const [root, dir] = [zero.root(), makeTempDir()];
   await fill(zero, 'bob');
@@ -132,7 +132,7 @@ test('other clusters restore a backup and its log, without an erased user', { ti
 });
 
 test('existing groups and a restored plaintext backup are encrypted, and the keys are rotated', {
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   const { cluster, zero, one, plaintext } = await start(t, [1, 3], {});
   const [root, backup] = [zero.root(), `${makeTempDir()}/plain`];

@@ -111,7 +111,7 @@ test('a restore that repeats an erasure does not wait for its own cleanup', asyn
   assert.deepEqual(await root.rows("SELECT owner FROM e.posts WHERE owner = 'gone'"), []);
 });
 
-test('an erasure waits for an offline owner, former owner and follower', { tier: 'long' }, async () => {
+test('an erasure waits for an offline owner, former owner and follower', { list: 'qualify' }, async () => {
   await addGroup(cluster, 3, { env: clock.env });
   const [cid, dan] = [await plant('cid'), await plant('dan')];
   await move('cid', 2);
@@ -137,7 +137,7 @@ test('an erasure waits for an offline owner, former owner and follower', { tier:
   assert.deepEqual([...findAll(cid.word), ...findAll(dan.word)], []);
 });
 
-test('the end of the grace period erases a user of another group', { tier: 'long' }, async () => {
+test('the end of the grace period erases a user of another group', { list: 'qualify' }, async () => {
   const { word } = await plant('eve');
   await root.ok("DROP USER 'eve'");
   await stopGroups(cluster);

@@ -1,4 +1,5 @@
 // Tests how groups join a sharded cluster, receive its global data, and reject the data of other groups.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { createHmac, randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
@@ -153,7 +154,7 @@ describe('groups of one node', { concurrency: false }, () => {
   });
 
   test('an offline group is reported, cannot be replaced by an empty one, and catches up', {
-    tier: 'slow',
+    list: 'test-long',
   }, async () => {
     await second.kill();
     const [empty] = await launchGroup(cluster, 1, 1);
@@ -190,7 +191,7 @@ describe('groups of one node', { concurrency: false }, () => {
   });
 });
 
-test('the feed continues after both leaders are killed', { tier: 'slow' }, async () => {
+test('the feed continues after both leaders are killed', { list: 'test-long' }, async () => {
   const cluster = await startGroups([3, 3]);
   const [writers, readers] = cluster.groups;
   await writers[0].root().all(`${SCHEMA}; INSERT INTO a.s VALUES (1, 'before')`);

@@ -1,6 +1,6 @@
 // Tests the conditions under which a group may join a sharded cluster.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SECRET } from '../lib/cluster.js';

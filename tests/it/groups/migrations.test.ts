@@ -68,7 +68,7 @@ describe('migrations in two groups', { concurrency: false }, () => {
     assert.equal(await bob.value('SELECT old FROM names'), 'Bob');
   });
 
-  test('LOCK TABLE cannot commit once a cut-off group has released its lock', { tier: 'long' }, async (t) => {
+  test('LOCK TABLE cannot commit once a cut-off group has released its lock', { list: 'qualify' }, async (t) => {
     const owners = new Map<string, Wire>();
     for (const table of ['l1', 'l2', 'l3', 'l4', 'l5', 'l6']) {
       await root.ok(`CREATE USER TABLE ${table} (id INT PRIMARY KEY)`);
@@ -83,7 +83,7 @@ describe('migrations in two groups', { concurrency: false }, () => {
     });
   });
 
-  test('DDL that needs a cut-off group waits without a lock, and rolls back', { tier: 'long' }, async (t) => {
+  test('DDL that needs a cut-off group waits without a lock, and rolls back', { list: 'qualify' }, async (t) => {
     await root.all(`CREATE NAMESPACE app; CREATE DOMAIN app.amount AS INT;
       CREATE USER TABLE app.items (id SERIAL PRIMARY KEY, n app.amount); CREATE INDEX known ON app.items (n);
       CREATE USER TABLE pending (id INT PRIMARY KEY, n INT)`);

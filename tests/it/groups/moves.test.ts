@@ -67,7 +67,7 @@ describe('shard moves', { concurrency: false }, () => {
     }
   });
 
-  test('a GIN index serves searches in the new group', { tier: 'slow' }, async () => {
+  test('a GIN index serves searches in the new group', { list: 'test-long' }, async () => {
     await ann.all(`CREATE USER TABLE a.names (id INT PRIMARY KEY, name TEXT);
       INSERT INTO a.names SELECT i, md5(i::text) FROM generate_series(1, 500) i`);
     await ann.ok('CREATE INDEX ON a.names USING gin (name gin_trgm_ops)');
@@ -92,7 +92,7 @@ describe('shard moves', { concurrency: false }, () => {
     await assert.rejects(insert(4), /QUOTA/);
   });
 
-  test("the new owner deletes no file until the old one's snapshots are released", { tier: 'long' }, async () => {
+  test("the new owner deletes no file until the old one's snapshots are released", { list: 'qualify' }, async () => {
     const stored = () => filesWith(`${cluster.config['storage.local_url']}`, (bytes) => bytes.includes('unused'));
     const wire = await Wire.connect(first, { user: 'ann', password: PASSWORD });
     await wire.rows('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT count(*) FROM a.t');
@@ -139,7 +139,9 @@ describe('shard moves', { concurrency: false }, () => {
     await move(0);
   });
 
-  test('a move to an offline group fails, and a group without the feed reports its lag', { tier: 'long' }, async () => {
+  test('a move to an offline group fails, and a group without the feed reports its lag', {
+    list: 'qualify',
+  }, async () => {
     const lag = async () =>
       (await scrape(second.url, { authorization: `Bearer ${ann.token}` })).get('cluster_feed_lag_seconds');
     await eventually(async () => assert.equal(await lag(), 0), 30_000);
@@ -150,7 +152,7 @@ describe('shard moves', { concurrency: false }, () => {
     await eventually(async () => assert.ok((await lag()) > 1), 30_000);
   });
 
-  test('MOVE SHARD fails after three aborts, which leave no copy behind', { tier: 'slow' }, async () => {
+  test('MOVE SHARD fails after three aborts, which leave no copy behind', { list: 'test-long' }, async () => {
     await restartSecond('move.ready:1+');
     await assert.rejects(move(1), /aborted 3 times/);
     await ann.ok('DELETE FROM a.large WHERE id = 1');
@@ -160,7 +162,9 @@ describe('shard moves', { concurrency: false }, () => {
     await move(0);
   });
 
-  test('subscriptions wait while a shard is frozen, and continue after STOP REBALANCE', { tier: 'slow' }, async () => {
+  test('subscriptions wait while a shard is frozen, and continue after STOP REBALANCE', {
+    list: 'test-long',
+  }, async () => {
     firstEnv.KALAMDB_FAULT += ',move.abort:1+'; // disables the timeout
     await first.restart();
     const socket = await Socket.open(ann);
@@ -201,7 +205,7 @@ describe('shard moves', { concurrency: false }, () => {
     await untilShards(0);
   });
 
-  test('a group that was removed while it was offline exits', { tier: 'long' }, async () => {
+  test('a group that was removed while it was offline exits', { list: 'qualify' }, async () => {
     await eventually(() => second.root().ok('CREATE NAMESPACE IF NOT EXISTS b'), 30_000); // waits for the feed
     await second.stop();
     await root.fail('CLUSTER REMOVE GROUP 1', undefined, /cannot copy the audit log of group 1/);
@@ -213,7 +217,7 @@ describe('shard moves', { concurrency: false }, () => {
 });
 
 test('cursors from an owner whose clock is ahead stay valid, unless it has purged a deletion', {
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   const [clock, reference] = [adjustableClock(), adjustableClock()];
   const cluster = await startGroups([1], {}, { env: reference.env });
@@ -245,7 +249,7 @@ test('cursors from an owner whose clock is ahead stay valid, unless it has purge
   assert.ok(BigInt(await insert(3)) > BigInt(recent));
 });
 
-test('history expires in a group other than 0', { tier: 'long' }, async (t) => {
+test('history expires in a group other than 0', { list: 'qualify' }, async (t) => {
   const clock = adjustableClock();
   const cluster = await startGroups([1], {}, { env: clock.env });
   t.after(() => stopGroups(cluster));

@@ -58,7 +58,7 @@ test('without group 0, functions work on private tables, and service accounts ex
 });
 
 test('while group 0 is silent, SHARED writes fail soon, and the other group reports it', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   await zero.root().all('CREATE TABLE votes (n INT); CREATE POLICY vote ON votes FOR INSERT WITH CHECK (true)');
   await ann.ok('INSERT INTO votes VALUES (1)');
@@ -99,7 +99,7 @@ test('without the group of its own shard, a service account serves other users, 
 });
 
 test('a joining server asks the client to retry with a valid token, and rejects a forged one', {
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   process.kill(zero.pid, 'SIGSTOP');
   t.after(() => process.kill(zero.pid, 'SIGCONT'));

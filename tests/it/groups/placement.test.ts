@@ -296,7 +296,7 @@ describe('placement is invisible', { concurrency: false }, () => {
   });
 
   test('without group 0, its locks expire, and a write that a policy has allowed cannot commit', {
-    tier: 'long',
+    list: 'qualify',
   }, async (t) => {
     await root.ok("INSERT INTO writers VALUES ('ann')");
     const [checked, plain] = [await begin(ann), await begin(ann)];

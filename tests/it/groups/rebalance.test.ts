@@ -105,14 +105,14 @@ async function crashAt(t: TestContext, points: (keyof typeof POINTS)[]): Promise
   await load.verify();
 }
 
-test('a move survives a crash of its source while the shard is frozen', { tier: 'slow' }, (t) =>
+test('a move survives a crash of its source while the shard is frozen', { list: 'test-long' }, (t) =>
   crashAt(t, ['frozen']),
 );
-test('a move survives a crash at each fault point', { tier: 'long' }, (t) =>
+test('a move survives a crash at each fault point', { list: 'qualify' }, (t) =>
   crashAt(t, Object.keys(POINTS) as (keyof typeof POINTS)[]),
 );
 
-test('groups of three nodes rebalance 256 shards while their leaders are killed', { tier: 'long' }, async (t) => {
+test('groups of three nodes rebalance 256 shards while their leaders are killed', { list: 'qualify' }, async (t) => {
   const cluster = await startGroups([3]);
   const load = new MoveLoad(cluster, true);
   t.after(() => load.stop().then(() => stopGroups(cluster)));

@@ -81,7 +81,7 @@ test('group 0 is rebuilt from another group after all of its servers are lost', 
 });
 
 test('a rebuilt group 0 restores its shards, runs connectors, and can be rebuilt again', {
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   const { cluster, zero, one, root, ann, move } = await start(t);
   const receiver = await Receiver.start(t);
@@ -111,7 +111,7 @@ test('a rebuilt group 0 restores its shards, runs connectors, and can be rebuilt
   await untilIds(ann, [1]);
 });
 
-test('three servers at new addresses replace group 0', { tier: 'long' }, async (t) => {
+test('three servers at new addresses replace group 0', { list: 'qualify' }, async (t) => {
   const cluster = await startGroups([3, 3], { 'cluster.election_timeout_ms': 2000 });
   t.after(() => stopGroups(cluster));
   const [[zero], others] = cluster.groups;
@@ -135,7 +135,7 @@ test('three servers at new addresses replace group 0', { tier: 'long' }, async (
   await assertSameData(nodes);
 });
 
-test('an encrypted group 0 is rebuilt', { tier: 'long' }, async (t) => {
+test('an encrypted group 0 is rebuilt', { list: 'qualify' }, async (t) => {
   const cluster = await startEightShards({ 'encryption.master_key': `hex:${'07'.repeat(32)}` });
   t.after(() => stopGroups(cluster));
   const [[zero]] = cluster.groups;
@@ -149,7 +149,7 @@ test('an encrypted group 0 is rebuilt', { tier: 'long' }, async (t) => {
 });
 
 test('a survivor obtains the commits that it lacks, and keeps only the shards that it has', {
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   const [bob, cy] = [await zero.createUser('bob'), await zero.createUser('cy')];
@@ -174,7 +174,7 @@ test('a survivor obtains the commits that it lacks, and keeps only the shards th
   await untilIds(await zero.login('ann'), []);
 });
 
-test('a shard of a survivor is lost if it has the rows of an erased user', { tier: 'long' }, async (t) => {
+test('a shard of a survivor is lost if it has the rows of an erased user', { list: 'qualify' }, async (t) => {
   const { zero, one, root, shard } = await start(t);
   const rollBack = await saveCopy(zero);
   await soon(() => root.ok("DROP USER 'ann' IMMEDIATELY"));
@@ -193,7 +193,7 @@ for (const [sql, nLost] of [
   ["CREATE USER 'bob' WITH PASSWORD 'SecureKey123!' ROLE 'user'", 1],
   ['CREATE USER TABLE a.u (id INT PRIMARY KEY)', 8],
 ] as const) {
-  test(`an earlier copy that has run ${sql} is recovered`, { tier: 'long' }, async (t) => {
+  test(`an earlier copy that has run ${sql} is recovered`, { list: 'qualify' }, async (t) => {
     const { zero, one, root } = await start(t);
     await root.all(SHARED);
     const rollBack = await saveCopy(zero, startNode);
@@ -219,7 +219,7 @@ for (const [name, fault, faultInTwo] of [
   ['after both have crashed in their copies', 'groups.copy:1!', 'groups.copy:1!'],
   ['after both have crashed without any global keys', 'groups.cleared:1!', 'groups.cleared:1!'],
 ] as const) {
-  test(`a group that is behind copies the global data again, ${name}`, { tier: 'long' }, async (t) => {
+  test(`a group that is behind copies the global data again, ${name}`, { list: 'qualify' }, async (t) => {
     const { zero, two, root, ann } = await startWithLag(t, faultInTwo);
     await two.start();
     zero.arm(fault);
@@ -236,7 +236,7 @@ for (const [name, fault, faultInTwo] of [
   });
 }
 
-test('the recovery waits for an offline group until it is removed', { tier: 'long' }, async (t) => {
+test('the recovery waits for an offline group until it is removed', { list: 'qualify' }, async (t) => {
   const { zero, one, two, root, shard } = await startWithLag(t);
   await rebuild(zero, one);
   await soon(() => assert.match(zero.log(), /group 2 has not responded/));
@@ -250,7 +250,7 @@ test('the recovery waits for an offline group until it is removed', { tier: 'lon
   await soon(() => two.root().fail5xx('SELECT 1', /suspended, because it was removed/));
 });
 
-test('a group 0 that still works is not replaced', { tier: 'long' }, async (t) => {
+test('a group 0 that still works is not replaced', { list: 'qualify' }, async (t) => {
   const { cluster, one, root } = await start(t);
   const [other] = await launchGroup(cluster, 0, 1);
   t.after(() => other.stop());
@@ -260,7 +260,7 @@ test('a group 0 that still works is not replaced', { tier: 'long' }, async (t) =
   await untilShared(one, [1]);
 });
 
-test('groups that have followed different histories are not merged', { tier: 'long' }, async (t) => {
+test('groups that have followed different histories are not merged', { list: 'qualify' }, async (t) => {
   const { cluster, zero, one, root } = await start(t);
   const [two] = await addGroup(cluster);
   await root.all(SHARED);
@@ -284,7 +284,7 @@ test('groups that have followed different histories are not merged', { tier: 'lo
   await untilShared(zero, [1, 2]);
 });
 
-test('a group from another history does not count as behind', { tier: 'long' }, async (t) => {
+test('a group from another history does not count as behind', { list: 'qualify' }, async (t) => {
   const { cluster, zero, one, root } = await start(t);
   const [two] = await addGroup(cluster);
   await root.all(SHARED);
@@ -312,7 +312,7 @@ test('a group from another history does not count as behind', { tier: 'long' }, 
   await untilShared(zero, ids);
 });
 
-test('a shard of a survivor is lost if it has missed a restore', { tier: 'long' }, async (t) => {
+test('a shard of a survivor is lost if it has missed a restore', { list: 'qualify' }, async (t) => {
   const { zero, one, root, shard } = await start(t);
   const backup = `${makeTempDir()}/all`;
   await runJob(root, `BACKUP DATABASE TO '${backup}'`);
@@ -326,7 +326,7 @@ test('a shard of a survivor is lost if it has missed a restore', { tier: 'long' 
   assert.deepEqual(await lostShards(root), [shard]);
 });
 
-test('a group of three that is behind copies the global data again', { tier: 'long' }, async (t) => {
+test('a group of three that is behind copies the global data again', { list: 'qualify' }, async (t) => {
   const { cluster, zero, one, root, ann, move } = await start(t);
   const nodes = await addGroup(cluster, 3, { config: { 'cluster.election_timeout_ms': 2000 } });
   await root.all(SHARED);

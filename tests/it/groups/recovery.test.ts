@@ -48,7 +48,7 @@ test('recovered groups serve nothing until they have reached each other', async 
   await untilIds(through(one, ann), [1]);
 });
 
-test('a group of three is recovered, and receives new members', { tier: 'long' }, async (t) => {
+test('a group of three is recovered, and receives new members', { list: 'qualify' }, async (t) => {
   const { cluster, one, ann, move } = await start(t, 3);
   await move(1);
   await soon(() => through(one, ann).ok(READ));
@@ -62,7 +62,7 @@ test('a group of three is recovered, and receives new members', { tier: 'long' }
   }
 });
 
-test('a shard is lost if the recovery has lost its copy', { tier: 'long' }, async (t) => {
+test('a shard is lost if the recovery has lost its copy', { list: 'qualify' }, async (t) => {
   const { zero, one, root, ann, shard, move } = await start(t);
   const rollBack = await saveCopy(one);
   await move(1);
@@ -75,7 +75,7 @@ test('a shard is lost if the recovery has lost its copy', { tier: 'long' }, asyn
   await ann.ok('INSERT INTO a.t (n) VALUES (1)');
 });
 
-test('a recovered group does not serve a shard that it has given away', { tier: 'long' }, async (t) => {
+test('a recovered group does not serve a shard that it has given away', { list: 'qualify' }, async (t) => {
   const { one, root, ann, move } = await start(t);
   await move(1);
   const rollBack = await saveCopy(one);
@@ -89,7 +89,7 @@ test('a recovered group does not serve a shard that it has given away', { tier: 
   await untilIds(through(one, ann), [2]);
 });
 
-test('a recovered group rebuilds the indexes that it has lost', { tier: 'long' }, async (t) => {
+test('a recovered group rebuilds the indexes that it has lost', { list: 'qualify' }, async (t) => {
   const { one, root, ann, move } = await start(t);
   await root.ok('CREATE USER TABLE a.u (id INT PRIMARY KEY, x INT, y INT, z INT)');
   await move(1);
@@ -118,7 +118,7 @@ test('a recovered group rebuilds the indexes that it has lost', { tier: 'long' }
   }
 });
 
-test('a shard is lost if the recovery has lost its part of a restore', { tier: 'long' }, async (t) => {
+test('a shard is lost if the recovery has lost its part of a restore', { list: 'qualify' }, async (t) => {
   const { one, root, ann, move } = await start(t);
   const backup = `${makeTempDir()}/all`;
   await move(1);
@@ -141,7 +141,7 @@ test('a shard is lost if the recovery has lost its part of a restore', { tier: '
 });
 
 test("a recovery that has lost the rows of CREATE TABLE AS keeps the user's other rows", {
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   const dba = await zero.createUser('bob', 'dba');
@@ -158,7 +158,7 @@ test("a recovery that has lost the rows of CREATE TABLE AS keeps the user's othe
   await untilIds(ann, [1]);
 });
 
-test('a recovery keeps the shards of a group that has its part of a restore', { tier: 'long' }, async (t) => {
+test('a recovery keeps the shards of a group that has its part of a restore', { list: 'qualify' }, async (t) => {
   const { one, root, ann, move } = await start(t);
   const backup = `${makeTempDir()}/all`;
   await move(1);
@@ -172,7 +172,7 @@ test('a recovery keeps the shards of a group that has its part of a restore', { 
 });
 
 test('a group copies the global data again if it has missed more than the retained feed', {
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   const { one, root, ann, move } = await start(t);
   await root.ok('CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT)');
@@ -194,7 +194,7 @@ test('a group copies the global data again if it has missed more than the retain
   await untilIds(through(one, ann), [1]);
 });
 
-test('an erasure removes the rows that a recovery has brought back', { tier: 'long' }, async (t) => {
+test('an erasure removes the rows that a recovery has brought back', { list: 'qualify' }, async (t) => {
   const { cluster, zero, one, root, move } = await start(t);
   await move(1);
   runSection(zero, 'Recover a group');
@@ -211,7 +211,7 @@ test('an erasure removes the rows that a recovery has brought back', { tier: 'lo
   assert.deepEqual(await (await zero.recreateUser('ann')).rows(READ), []);
 });
 
-test('an erasure removes the files of a lost shard', { tier: 'long' }, async (t) => {
+test('an erasure removes the files of a lost shard', { list: 'qualify' }, async (t) => {
   const { cluster, one, root, move } = await start(t);
   const files = () => filesBelow(String(cluster.config['storage.local_url'])).filter((path) => path.includes('/ann/'));
   await move(1);
@@ -246,7 +246,7 @@ async function loseFiles(t: TestContext) {
   return { root, shard, storages };
 }
 
-test('an erasure searches the unused storages after a lost shard is reset', { tier: 'long' }, async (t) => {
+test('an erasure searches the unused storages after a lost shard is reset', { list: 'qualify' }, async (t) => {
   const { root, shard, storages } = await loseFiles(t);
   await root.ok(`CLUSTER RESET SHARD ${shard}`);
   await erase(root, 'ann');
@@ -254,7 +254,7 @@ test('an erasure searches the unused storages after a lost shard is reset', { ti
   assert.equal(await root.value('SELECT outstanding FROM system.erasures'), null);
 });
 
-test("an erasure reports a dropped table's files after a lost shard is reset", { tier: 'long' }, async (t) => {
+test("an erasure reports a dropped table's files after a lost shard is reset", { list: 'qualify' }, async (t) => {
   const { root, shard } = await loseFiles(t);
   await root.all(`DROP TABLE a.by_table; CLUSTER RESET SHARD ${shard}`);
   await root.ok("DROP USER 'ann' IMMEDIATELY");
@@ -262,7 +262,7 @@ test("an erasure reports a dropped table's files after a lost shard is reset", {
   assert.equal(await root.value('SELECT outstanding FROM system.erasures'), 'by_table');
 });
 
-test('an erasure searches the unused storages for a lost shard, or reports them', { tier: 'long' }, async (t) => {
+test('an erasure searches the unused storages for a lost shard, or reports them', { list: 'qualify' }, async (t) => {
   const { root, storages } = await loseFiles(t);
   await root.ok("DROP USER 'ann' IMMEDIATELY");
   await soon(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
@@ -270,7 +270,7 @@ test('an erasure searches the unused storages for a lost shard, or reports them'
   assert.equal(await root.value('SELECT outstanding FROM system.erasures'), 'by_table');
 });
 
-test('a group 0 from before its recovery is suspended', { tier: 'long' }, async (t) => {
+test('a group 0 from before its recovery is suspended', { list: 'qualify' }, async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   await move(1);
   const startOldData = await saveCopy(zero, startNode);
@@ -291,7 +291,7 @@ for (const [sql, task, error] of [
   ["RESTORE DATABASE FROM '$'", 3, /lost during the restore, so nothing was restored/],
   ["RESTORE USER 'ann' FROM '$'", 4, /lost during the restore, so its users were not restored/],
 ] as const) {
-  test(`${sql} fails if its group is removed`, { tier: 'long' }, async (t) => {
+  test(`${sql} fails if its group is removed`, { list: 'qualify' }, async (t) => {
     const { one, root, ann, move } = await start(t, 1, '', `task.run:${task}!`);
     const backup = `${makeTempDir()}/all`;
     await move(1);
@@ -307,7 +307,7 @@ for (const [sql, task, error] of [
   });
 }
 
-test('writes for all users and DDL do not treat lost shards as empty', { tier: 'long' }, async (t) => {
+test('writes for all users and DDL do not treat lost shards as empty', { list: 'qualify' }, async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   const backup = `${makeTempDir()}/all`;
   const bob = await zero.createUser('bob');
@@ -348,7 +348,7 @@ test('writes for all users and DDL do not treat lost shards as empty', { tier: '
   await untilIds(await zero.login('ann'), [1, 2]);
 });
 
-test('the loss of a group does not release the source of its backfill', { tier: 'slow' }, async (t) => {
+test('the loss of a group does not release the source of its backfill', { list: 'test-long' }, async (t) => {
   const { zero, one, root, move } = await start(t);
   await (await zero.createUser('bob')).ok('INSERT INTO a.t VALUES (1, 1)');
   await root.all("ALTER USER 'ann' SET ROLE dba; ALTER TABLE a.t ADD fresh INT");
@@ -363,7 +363,7 @@ test('the loss of a group does not release the source of its backfill', { tier: 
 });
 
 for (const heir of [0, 2]) {
-  test(`group ${heir} restores the shards of a lost group`, { tier: 'long' }, async (t) => {
+  test(`group ${heir} restores the shards of a lost group`, { list: 'qualify' }, async (t) => {
     const { cluster, zero, one, root, ann, shard, move } = await start(t, 1, 'restore.activate:1');
     const home = heir === 0 ? zero : (await addGroup(cluster))[0];
     const streams = new Streams(zero, ann.token!);
@@ -418,7 +418,7 @@ for (const heir of [0, 2]) {
 
 for (const heir of [0, 2]) {
   test(`RESTORE SHARDS skips a migrated table in group ${heir}, and its rows can be copied back`, {
-    tier: 'long',
+    list: 'qualify',
   }, async (t) => {
     const { cluster, zero, one, root, ann, shard, move } = await start(t);
     if (heir === 2) {

@@ -1,5 +1,6 @@
 // Tests that each protocol works through a node of a group that does not have the data. Ann's shard is in group 1, and
 // all other shards are in group 0.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { after, before } from 'node:test';
@@ -388,7 +389,7 @@ describe('routing between groups', { concurrency: false }, () => {
     }
   });
 
-  test('requests of every protocol take effect once while their shard moves', { tier: 'slow' }, async () => {
+  test('requests of every protocol take effect once while their shard moves', { list: 'test-long' }, async () => {
     await zero.root().ok('CREATE USER TABLE a.counts (id INT PRIMARY KEY, n INT)');
     await ann.ok('INSERT INTO a.counts VALUES (0, 0), (1, 0), (2, 0), (3, 0)');
     const add = (id: number) => `UPDATE a.counts SET n = n + 1 WHERE id = ${id}`;
@@ -441,7 +442,9 @@ describe('routing between groups', { concurrency: false }, () => {
     await leader.root().fail(sql, undefined, /sharded database does not support/);
   });
 
-  test("requests find a group's new leader, and a batch that stops is not retryable", { tier: 'slow' }, async () => {
+  test("requests find a group's new leader, and a batch that stops is not retryable", {
+    list: 'test-long',
+  }, async () => {
     await leader.kill();
     await findLeader(cluster.groups[1]);
     assert.equal(await ann.value('SELECT body FROM a.u WHERE id = 1'), 'ann');

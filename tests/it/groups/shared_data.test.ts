@@ -1,6 +1,6 @@
 // Tests the features that combine global data with the data of a user in another group. Ann's shard is in group 1.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';

@@ -162,7 +162,7 @@ describe('a slow group', { concurrency: false }, () => {
     assert.deepEqual(await ann.rows('SELECT a FROM waits'), [[null], [null]]);
   });
 
-  test('a long wait for a table lock is a problem', { tier: 'slow' }, async (t) => {
+  test('a long wait for a table lock is a problem', { list: 'test-long' }, async (t) => {
     await root.ok('CREATE USER TABLE held (id INT PRIMARY KEY)');
     const migration = await begin(t, zero, 'root', 'ALTER TABLE held ADD a INT');
     const inserted = ann.ok('INSERT INTO held VALUES (1)');
@@ -184,7 +184,7 @@ describe('a slow group', { concurrency: false }, () => {
     { name: 'absent', problem: 'server_away', start: () => one.kill(), end: () => one.start() },
   ];
   for (const { name, problem, start, end } of faults) {
-    test(`a migration rolls back if a group is ${name}, and other DDL succeeds`, { tier: 'long' }, async (t) => {
+    test(`a migration rolls back if a group is ${name}, and other DDL succeeds`, { list: 'qualify' }, async (t) => {
       const table = `while_${name}`;
       await root.ok(`CREATE USER TABLE ${table} (id SERIAL PRIMARY KEY, n INT)`);
       const change = `ALTER TABLE ${table} ADD CONSTRAINT small CHECK (n < 10)`;
@@ -224,7 +224,7 @@ describe('a slow group', { concurrency: false }, () => {
 
   // The feed has the reservation of the index, the task, the commit and the end of the task.
   for (const fault of ['task.run:1!', ...[1, 2, 3, 4].flatMap((n) => [`groups.feed:${n}=`, `groups.feed:${n}!`])]) {
-    test(`all groups end with one schema after the fault ${fault}`, { tier: 'long' }, async () => {
+    test(`all groups end with one schema after the fault ${fault}`, { list: 'qualify' }, async () => {
       const table = `step_${Buffer.from(fault).toString('hex')}`;
       await root.ok(`CREATE USER TABLE ${table} (id SERIAL PRIMARY KEY, n INT)`);
       await ann.ok(`INSERT INTO ${table} (n) VALUES (1)`);
@@ -268,7 +268,7 @@ describe('a slow group', { concurrency: false }, () => {
     });
   }
 
-  test('a migration holds no lock while it waits for a group that has just failed', { tier: 'long' }, async () => {
+  test('a migration holds no lock while it waits for a group that has just failed', { list: 'qualify' }, async () => {
     await root.ok('CREATE USER TABLE early (id SERIAL PRIMARY KEY, n INT)');
     await one.kill();
     const migration = root.fail5xx('BEGIN; ALTER TABLE early ADD CHECK (n > 0); COMMIT', /group 1 is unavailable/);
@@ -286,7 +286,7 @@ describe('a slow group', { concurrency: false }, () => {
     await untilActive([zero], 1);
   });
 
-  test('LOCK TABLE fails rather than skip a group that is online but slow', { tier: 'long' }, async () => {
+  test('LOCK TABLE fails rather than skip a group that is online but slow', { list: 'qualify' }, async () => {
     await root.ok('CREATE USER TABLE exclusive (id INT PRIMARY KEY)');
     blockDisk();
     const inserted = ann.sql('INSERT INTO exclusive VALUES (1)');
@@ -300,7 +300,7 @@ describe('a slow group', { concurrency: false }, () => {
     }
   });
 
-  test('a group that falls silent during migrations does not stop a third one', { tier: 'long' }, async () => {
+  test('a group that falls silent during migrations does not stop a third one', { list: 'qualify' }, async () => {
     const [two] = await addGroup(cluster);
     await root.all('CREATE USER TABLE x (id SERIAL PRIMARY KEY, n INT); CREATE USER TABLE y (id INT PRIMARY KEY)');
     process.kill(two.pid, 'SIGSTOP');

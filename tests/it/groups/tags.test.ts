@@ -196,7 +196,7 @@ test('the examples of the guide place users, and no statement violates the place
 });
 
 test('an account cannot be created before its shard has arrived, and dropped accounts keep their prefix', {
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   const { zero, root, nodes } = await start(t, ['eu', 'us']);
   nodes[2].arm('move.ready:1+');
@@ -225,7 +225,7 @@ test('an account cannot be created before its shard has arrived, and dropped acc
   ]);
 });
 
-test('the errors of jobs reveal no values to group 0 or to a log', { tier: 'long' }, async (t) => {
+test('the errors of jobs reveal no values to group 0 or to a log', { list: 'qualify' }, async (t) => {
   const { cluster, zero, root, nodes } = await start(t, ['eu']);
   const marker = newMarker();
   await root.all(`${SCHEMA}; CREATE EXTENSION pg_cron; CREATE FUNCTION a.quote(v TEXT) RETURNS TEXT LANGUAGE plpgsql
@@ -250,7 +250,7 @@ test('the errors of jobs reveal no values to group 0 or to a log', { tier: 'long
 });
 
 test("exports still expire in the storage after a restore of another database's backup", {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const [storage, backups] = [makeTempDir(), makeTempDir()];
   const config = { 'encryption.master_key': masterKey('1') };
@@ -273,7 +273,9 @@ test("exports still expire in the storage after a restore of another database's 
   assert.deepEqual(exports(), [recent]);
 });
 
-test('a rebalance, a drain and a removal keep rows, files and exports within the tag', { tier: 'long' }, async (t) => {
+test('a rebalance, a drain and a removal keep rows, files and exports within the tag', {
+  list: 'qualify',
+}, async (t) => {
   const storage = makeTempDir();
   const { cluster, zero, root, addTagged, nodes } = await start(t, ['eu', 'us'], storage);
   const [, one] = nodes;
@@ -317,7 +319,7 @@ test('a rebalance, a drain and a removal keep rows, files and exports within the
   assert.match(execFileSync(serverBinary, check, { env: cleanEnv(three.dir), encoding: 'utf8' }), /no problems/);
 });
 
-test('a node that receives a snapshot has the placements', { tier: 'long' }, async (t) => {
+test('a node that receives a snapshot has the placements', { list: 'qualify' }, async (t) => {
   const { zero, root, cluster, addTagged } = await start(t, ['eu']);
   const marker = newMarker();
   await root.all(SCHEMA);
@@ -336,7 +338,7 @@ test('a node that receives a snapshot has the placements', { tier: 'long' }, asy
   await assertRows(wiped.root(), ids, marker);
 });
 
-test('lost shards are restored only within the tag, also after group 0 is rebuilt', { tier: 'long' }, async (t) => {
+test('lost shards are restored only within the tag, also after group 0 is rebuilt', { list: 'qualify' }, async (t) => {
   const { cluster, zero, root, addTagged, nodes } = await start(t, ['eu', 'us']);
   const [, one, two] = nodes;
   const marker = newMarker();
@@ -371,7 +373,9 @@ test('lost shards are restored only within the tag, also after group 0 is rebuil
   assertOnlyIn(cluster, marker, [one, three, four]);
 });
 
-test('a restore from a bucket needs the placement, and stages no rows in other groups', { tier: 'long' }, async (t) => {
+test('a restore from a bucket needs the placement, and stages no rows in other groups', {
+  list: 'qualify',
+}, async (t) => {
   const store = await startGcs();
   t.after(() => store.stop());
   const bucket = `CREATE STORAGE bucket TYPE gcs BUCKET '${store.bucket}'

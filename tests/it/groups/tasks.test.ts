@@ -59,7 +59,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.equal(Number(await ann.value('SELECT count(*) FROM a.filled WHERE id = 9')), 1);
   });
 
-  test('a write for all users is not repeated after both groups have crashed', { tier: 'long' }, async () => {
+  test('a write for all users is not repeated after both groups have crashed', { list: 'qualify' }, async () => {
     await create('a.resumed');
     await one.kill();
     // Only an INSERT starts while a group is offline.
@@ -203,7 +203,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.deepEqual(await ann.rows('SELECT id FROM a.copy'), []);
   });
 
-  test('a temporary table lasts as long as its connection to another group', { tier: 'long' }, async () => {
+  test('a temporary table lasts as long as its connection to another group', { list: 'qualify' }, async () => {
     const [kept, closed] = await Promise.all([0, 1].map(() => Wire.connect(one, { user: 'ann', password: PASSWORD })));
     for (const wire of [kept, closed]) {
       await wire.rows('CREATE TEMPORARY TABLE scratch (id INT PRIMARY KEY)');
@@ -216,7 +216,7 @@ describe('tasks across groups', { concurrency: false }, () => {
   });
 
   test('a task waits for a busy or offline group, enforces its constraint, and survives restarts', {
-    tier: 'long',
+    list: 'qualify',
   }, async () => {
     await create('a.late');
     const [two] = await addGroup(cluster, 1, { env: { KALAMDB_FAULT: 'task.run:1=' } });

@@ -1,6 +1,6 @@
 // Tests the topic partitions of user shards, inbox records, and consumers on a node of another group.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { after, before, describe, test } from 'node:test';

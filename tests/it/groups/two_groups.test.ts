@@ -228,7 +228,7 @@ describe('two groups', { concurrency: false }, () => {
     assert.deepEqual(await ann.rows('SELECT id FROM a.u WHERE id < 0 ORDER BY id'), [[-2], [-1]]);
   });
 
-  test('an existing consumer group receives messages without group 0', { tier: 'long' }, async () => {
+  test('an existing consumer group receives messages without group 0', { list: 'qualify' }, async () => {
     await zero.root().all('CREATE TOPIC a.t; ALTER TOPIC a.t ADD SOURCE a.parent ON INSERT');
     await one.root().ok("CONSUME FROM a.t GROUP 'g'");
     await zero.stop();
@@ -243,7 +243,7 @@ describe('two groups', { concurrency: false }, () => {
     await untilReady();
   });
 
-  test('a revocation warns about a group that has not confirmed it', { tier: 'long' }, async () => {
+  test('a revocation warns about a group that has not confirmed it', { list: 'qualify' }, async () => {
     const root = zero.root();
     const bob = await zero.createUser('bob');
     await zero.createUser('eve');
@@ -265,7 +265,7 @@ describe('two groups', { concurrency: false }, () => {
     await untilReady();
   });
 
-  test('CLUSTER UPGRADE requires and upgrades all groups', { tier: 'long' }, async () => {
+  test('CLUSTER UPGRADE requires and upgrades all groups', { list: 'qualify' }, async () => {
     for (const node of [zero, one]) {
       node.binary = join(build, 'tests/kalamdb-server-next');
       node.configure({ 'logging.level': 'info' });

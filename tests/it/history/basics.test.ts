@@ -278,7 +278,7 @@ describe('history', { concurrency: false }, () => {
     assert.deepEqual(await lastCounts(root), [2, 0, 0]);
   });
 
-  test('a transaction that wrote before HISTORY was enabled fails at commit', { tier: 'slow' }, async () => {
+  test('a transaction that wrote before HISTORY was enabled fails at commit', { list: 'test-long' }, async () => {
     await root.ok("CREATE TABLE h.late (id INT) WITH (TYPE = 'USER')");
     const open = await OpenTransaction.begin(bob);
     await open.all('INSERT INTO h.late VALUES (1)');

@@ -1,4 +1,5 @@
 // An erasure removes the earlier versions of every row that it changes in a SHARED table, and records no history.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkData, flush } from '../lib/cold.js';

@@ -5,7 +5,8 @@
 //
 // KL_IT_SCALE=700 runs the full size. KL_IT_NODES=3 runs on a cluster and sends requests to all of its nodes.
 //
-// Options: { tier: 'slow', singleGroup: 'wide transaction' }
+// Options: { list: 'test-long', singleGroup: 'wide transaction' }
+// Also in test-long: models
 import assert from 'node:assert/strict';
 import http from 'node:http';
 import { after, test } from 'node:test';

@@ -1,4 +1,5 @@
 // Tests individual cases of UNDO and SHOW CHANGE. history/model.test.ts covers random histories.
+// Also in test-long: models
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
@@ -181,7 +182,7 @@ describe('undoing one change', () => {
     copy.disconnect();
   });
 
-  test('undoes more rows than the writer thread handles in one step', { tier: 'slow' }, async () => {
+  test('undoes more rows than the writer thread handles in one step', { list: 'test-long' }, async () => {
     const t = await table('id INT PRIMARY KEY, v TEXT UNIQUE');
     await ann.ok(`INSERT INTO ${t} SELECT i, 'v' || i FROM generate_series(1, 8000) AS g(i)`);
     const id = await change(ann, `UPDATE ${t} SET v = 'w' || id WHERE TRUE`);

@@ -8,7 +8,7 @@ import { after, before } from 'node:test';
 import { flush } from './cold.js';
 import { type PgClient, Postgres } from './pg.js';
 import { Server, cleanEnv, cliBinary } from './server.js';
-import { slowIf, test } from './test.js';
+import { longIf, test } from './test.js';
 import { PASSWORD, Wire } from './wire.js';
 
 const VECTORS = `CREATE TABLE points (id INT PRIMARY KEY, a EMBEDDING(3) DEFAULT '[1,2,3]', b VECTOR);
@@ -125,9 +125,9 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
   }
 
   for (const options of [[], ['-Fc', '-O'], ['--inserts', '-Ox']]) {
-    const tier = slowIf(options.length > 0);
+    const list = longIf(options.length > 0);
     test(`pg_dump ${options.join(' ')} preserves rows, definitions and the positions of sequences`, {
-      tier,
+      list,
     }, async () => {
       await clear();
       transfer(...options);
@@ -203,7 +203,7 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     assert.equal((await pg.query(insert(3))).error?.code, '42501');
   });
 
-  test('a table can be larger than a result, and partly archived', { tier: 'slow' }, async () => {
+  test('a table can be larger than a result, and partly archived', { list: 'test-long' }, async () => {
     await kalam.rows('CREATE TABLE large (id INT PRIMARY KEY, body TEXT)');
     await kalam.rows('INSERT INTO large SELECT g, repeat(md5(g::text), 8) FROM generate_series(1, 3000) g');
     await flush(server.root(), 'default.large');

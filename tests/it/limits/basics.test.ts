@@ -86,7 +86,7 @@ describe('size limits', { concurrency: false }, () => {
     await alive('many statements');
   });
   test('very deep or long expressions cause no crash, internal error or hang', {
-    tier: 'slow',
+    list: 'test-long',
     timeout: 120_000,
   }, async () => {
     const deep: [string, string][] = [
@@ -171,7 +171,10 @@ describe('size limits', { concurrency: false }, () => {
     assert.equal(await root.value(`SELECT COUNT(*) FROM l.t WHERE id IN (${list})`), '20000');
     assert.equal(await root.value(`SELECT COUNT(*) FROM l.t WHERE id NOT IN (${list})`), '30000');
   });
-  test('a slow statement times out without blocking other statements', { tier: 'long', timeout: 60_000 }, async () => {
+  test('a slow statement times out without blocking other statements', {
+    list: 'qualify',
+    timeout: 60_000,
+  }, async () => {
     const started = Date.now();
     const slow = root.fail(
       "SELECT COUNT(*) FROM l.t a, l.t b WHERE a.v || b.v = 'x'",
@@ -215,7 +218,10 @@ describe('size limits', { concurrency: false }, () => {
       await single.stop();
     }
   });
-  test('a query that needs too much memory does not crash the server', { tier: 'slow', timeout: 60_000 }, async () => {
+  test('a query that needs too much memory does not crash the server', {
+    list: 'test-long',
+    timeout: 60_000,
+  }, async () => {
     for (const sql of [
       "SELECT string_agg(repeat(v, 500), ',') FROM l.t",
       "SELECT length(string_agg(repeat('x', 10000), '')) FROM l.t",
@@ -230,7 +236,7 @@ describe('size limits', { concurrency: false }, () => {
     const long = { sql: `SELECT length('${'x'.repeat(100_000)}')` };
     assert.equal((await root.post('/v1/api/sql', long, { 'x-decoded-content-length': '5' })).status, 200);
   });
-  test('the error for an exceeded limit names that limit', { tier: 'slow', timeout: 60_000 }, async () => {
+  test('the error for an exceeded limit names that limit', { list: 'test-long', timeout: 60_000 }, async () => {
     await root.message("CREATE TABLE l.s (id INT PRIMARY KEY, v TEXT) WITH (TYPE='SHARED')");
     const limits: [sql: string, code: string, message: RegExp, params?: unknown[]][] = [
       [
@@ -294,7 +300,7 @@ describe('size limits', { concurrency: false }, () => {
     await root.fail('UPDATE l.s SET v = v || v WHERE id = 1', 'SQL_EXECUTION_ERROR', /row is too large/);
     assert.equal(await root.value('SELECT length(v) FROM l.s'), 16_000_000);
   });
-  test('one VALUES list may contain 200,000 rows', { tier: 'slow', timeout: 60_000 }, async () => {
+  test('one VALUES list may contain 200,000 rows', { list: 'test-long', timeout: 60_000 }, async () => {
     await root.message("CREATE TABLE l.one (v INT) WITH (TYPE='USER')");
     assert.equal(
       await root.message(`INSERT INTO l.one VALUES ${Array(200_000).fill('(1)').join(',')}`),
@@ -424,7 +430,7 @@ describe('size limits', { concurrency: false }, () => {
     await scarce.stop();
   });
   test("the memory of a user's query is bounded for every kind of allocation", {
-    tier: 'slow',
+    list: 'test-long',
     timeout: 120_000,
     skip: underTsan && 'writes gigabytes of memory',
   }, async () => {

@@ -278,7 +278,7 @@ describe('the output of a PostgreSQL session', () => {
   });
 });
 
-test('deep, wide and repeated statements get a result or a clean error', { tier: 'slow' }, async () => {
+test('deep, wide and repeated statements get a result or a clean error', { list: 'test-long' }, async () => {
   server.configure({ 'execution.statement_timeout_ms': 200 });
   await server.restart();
   // Connecting is retried, because it runs a statement that creates a token, which can exceed the short timeout.

@@ -12,7 +12,7 @@ import { after, before } from 'node:test';
 import type { Client, Reply } from '../lib/http.js';
 import { assertTiming, eventually, pace, scaled, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 
 const rows = 60_000;
 let server: Server;
@@ -200,14 +200,14 @@ describe('cancellation', { concurrency: false }, () => {
   // A disconnect and a timeout cancel a statement through the same checks, so only the long run tries both for each
   // workload.
   for (const [i, [name, sql]] of workloads.entries()) {
-    const tier = slowIf(!['cross join', 'UPDATE', 'transaction'].includes(name));
-    test(`client disconnect: ${name}`, { tier: i % 2 === 0 ? tier : 'long', timeout: 60_000 }, async () => {
+    const list = longIf(!['cross join', 'UPDATE', 'transaction'].includes(name));
+    test(`client disconnect: ${name}`, { list: i % 2 === 0 ? list : 'qualify', timeout: 60_000 }, async () => {
       const bytes = await abandon(sql, 350, name.length % 2 === 0 ? 'end' : 'reset');
       assert.equal(bytes, 0, 'the statement finished, so the workload is too small for this test');
       await waitUntilIdle(name);
       await assertNoEffect(name);
     });
-    test(`statement timeout: ${name}`, { tier: i % 2 === 0 ? 'long' : tier, timeout: 60_000 }, async () => {
+    test(`statement timeout: ${name}`, { list: i % 2 === 0 ? 'qualify' : list, timeout: 60_000 }, async () => {
       const begin = Date.now();
       const reply = await root.sql(`SET statement_timeout = 300; ${sql}`);
       const took = Date.now() - begin;
@@ -247,7 +247,7 @@ describe('cancellation', { concurrency: false }, () => {
     }
   });
 
-  test('CREATE INDEX is canceled by a disconnect or a timeout', { tier: 'long', timeout: 120_000 }, async () => {
+  test('CREATE INDEX is canceled by a disconnect or a timeout', { list: 'qualify', timeout: 120_000 }, async () => {
     // The predicate makes the build take many seconds, so that it cannot complete while the client is leaving.
     const slowIndex = "INDEX of_big ON c.big (v, id, n) WHERE md5(repeat(v, 200)) <> ''";
     for (const unique of ['', 'UNIQUE ']) {
@@ -284,7 +284,7 @@ describe('cancellation', { concurrency: false }, () => {
   });
 
   test('other clients are served while many clients disconnect at once', {
-    tier: 'slow',
+    list: 'test-long',
     timeout: 120_000,
   }, async () => {
     let stop = false;

@@ -79,7 +79,7 @@ test('an INSERT that exceeds the buffer of a STREAM table is rejected before its
 });
 
 test('a STREAM partition that exceeds the memory of a query can be read, measured and reduced', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   await root.ok("CREATE TABLE wide (id INT NOT NULL, v TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
   for (let id = 0; id < 140; id++) {

@@ -320,7 +320,10 @@ test('invalid tokens limit the lookups of their address, but not its password lo
   (await Socket.open(user, { headers })).drop();
 });
 
-test('2,000 users behind one address connect with the default rate limits', { ...options, tier: 'slow' }, async (t) => {
+test('2,000 users behind one address connect with the default rate limits', {
+  ...options,
+  list: 'test-long',
+}, async (t) => {
   const { server, signUp, kinds } = await deploy(t, 2400);
   const users: Client[] = [];
   while (users.length < 2000) {

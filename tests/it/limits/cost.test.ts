@@ -176,7 +176,7 @@ test('generated calls respect their limits', async () => {
   assert.deepEqual(failures, []);
 });
 
-describe('known expensive work', { tier: 'slow' }, () => {
+describe('known expensive work', { list: 'test-long' }, () => {
   const calls: [sql: string, ...samples: string[]][] = [
     ['greatest(@0, @0, @0, @0, @0, @0, @0, @0) IS NULL', 'empty_strings'],
     ['to_char(now(), @0)', 'time_format'],
@@ -277,7 +277,7 @@ describe('known expensive work', { tier: 'slow' }, () => {
   });
 });
 
-describe('routines', { tier: 'slow' }, () => {
+describe('routines', { list: 'test-long' }, () => {
   const bodies = {
     spin: 'LOOP END LOOP',
     stubborn: 'LOOP BEGIN PERFORM 1 / (a - a); EXCEPTION WHEN OTHERS THEN CONTINUE; END; END LOOP',

@@ -87,7 +87,7 @@ test('a user without memory does not end the subscriptions of others who share a
   second.drop();
 });
 
-test("the queries of one user's subscriptions have a memory limit", { tier: 'slow' }, async () => {
+test("the queries of one user's subscriptions have a memory limit", { list: 'test-long' }, async () => {
   await root.ok("CREATE TABLE listed (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
   const socket = await Socket.open(eve);
   for (let i = 0, rejected = false; !rejected; i++) {

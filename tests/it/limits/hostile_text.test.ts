@@ -29,7 +29,7 @@ describe('scanning', () => {
     await assertRejected(`SELECT ${tag}'${tag}${deep}--'\n, 1`, /syntax error/);
   });
 
-  test('operators after a bracket add to its depth', { tier: 'slow' }, async () => {
+  test('operators after a bracket add to its depth', { list: 'test-long' }, async () => {
     const chain = '+1'.repeat(3900);
     for (const [open, close] of [
       ['(', ')'],

@@ -65,7 +65,7 @@ test('incomplete WebSocket messages count against the memory limit', { timeout: 
 });
 
 test('unread downloads use bounded memory, and only slow down the next one', {
-  tier: 'long',
+  list: 'qualify',
   timeout: 60_000,
 }, async () => {
   await server.root().all(`CREATE NAMESPACE files;
@@ -82,7 +82,7 @@ test('unread downloads use bounded memory, and only slow down the next one', {
   sockets.forEach((socket) => socket.destroy());
 });
 
-test('a text search on a long string retains little memory', { tier: 'slow' }, async () => {
+test('a text search on a long string retains little memory', { list: 'test-long' }, async () => {
   // Each heap of the allocator keeps up to 16 MB of freed memory, and scheduling decides how many heaps the queries use.
   const used = async () => {
     const metrics = await (await fetch(`${server.url}/metrics`)).text();
@@ -121,7 +121,10 @@ test("materialized live results count against the user's memory limit", { timeou
   await socket.close();
 });
 
-test('the write timeout closes a stalled client, but not a slow one', { tier: 'slow', timeout: 60_000 }, async () => {
+test('the write timeout closes a stalled client, but not a slow one', {
+  list: 'test-long',
+  timeout: 60_000,
+}, async () => {
   const strict = await Server.start({ config: { 'performance.write_timeout': 1 } });
   try {
     const held = async () =>
@@ -146,7 +149,7 @@ test('the write timeout closes a stalled client, but not a slow one', { tier: 's
 // Runs inserts, updates, index scans for the newest messages of a conversation, occasional large reads, and flushes.
 // The caches are small, so any continued growth is a leak.
 test('memory levels off under a mixed load, and metrics account for it', {
-  tier: 'long',
+  list: 'qualify',
   timeout: 120_000,
 }, async () => {
   const small = await Server.start({

@@ -24,7 +24,7 @@ async function start(t: TestContext, accounts: number, config = {}) {
 
 for (const { name, threads, accounts, each, sql, options } of [
   { name: 'many accounts', threads: 1, accounts: 24, each: 2, sql: LOOP, options: {} },
-  { name: 'accelerated queries', threads: 8, accounts: 3, each: 8, sql: JOIN, options: { tier: 'slow' } as const },
+  { name: 'accelerated queries', threads: 8, accounts: 3, each: 8, sql: JOIN, options: { list: 'test-long' } as const },
 ]) {
   test(`${name} leave threads to backends and other users`, options, async (t) => {
     const { root, users } = await start(t, accounts + 1, {
@@ -92,7 +92,7 @@ test('a burst of short statements completes, and users have a shorter timeout', 
   await root.ok(SHORT);
 });
 
-test('the initial loads of subscriptions leave threads to other users', { tier: 'slow' }, async (t) => {
+test('the initial loads of subscriptions leave threads to other users', { list: 'test-long' }, async (t) => {
   const { server, root, users } = await start(t, 7, { 'execution.query_threads': 8 });
   await root.all(`CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
     INSERT INTO t SELECT generate_series(1, 100000), 20000`);

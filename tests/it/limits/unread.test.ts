@@ -120,7 +120,7 @@ test('results that nobody reads use at most twice the budget', async () => {
   ]);
 });
 
-test('large results on many event loops use at most twice the budget', { tier: 'long' }, async (t) => {
+test('large results on many event loops use at most twice the budget', { list: 'qualify' }, async (t) => {
   // Each event loop and its allocator also keep a few megabytes, so this server has the default budget.
   const budget = 128 << 20;
   const wide = await Server.start({ config: { 'server.workers': 8, 'limits.user_memory_bytes': budget } });
@@ -149,7 +149,7 @@ for (const [name, sql] of Object.entries({
   'a row that is large as JSON': 'SELECT * FROM public.escaped',
   'many copies of a large value': `SELECT id, ${Array.from({ length: 100 }, (_, i) => `body AS c${i}`)} FROM public.escaped`,
 })) {
-  test(`stalled subscriptions to ${name} use at most twice the budget`, { tier: 'slow' }, async (t) => {
+  test(`stalled subscriptions to ${name} use at most twice the budget`, { list: 'test-long' }, async (t) => {
     await server.root().ok('CREATE USER TABLE IF NOT EXISTS public.escaped (id INT PRIMARY KEY, body TEXT)');
     await owner.client.ok('INSERT INTO public.escaped VALUES (1, repeat(chr(1), 900000)) ON CONFLICT DO NOTHING');
     await server.restart();
@@ -172,12 +172,12 @@ const rounds = [false, true].flatMap((reads) =>
   [false, true].map((proxied) => [1, 100].map((sockets) => ({ sockets, reads, proxied }))),
 );
 for (const [name, endpoint] of Object.entries(endpoints)) {
-  test(`${name}: many stalled clients use at most twice the budget`, { tier: 'slow' }, async (t) => {
+  test(`${name}: many stalled clients use at most twice the budget`, { list: 'test-long' }, async (t) => {
     const growth = await assertBounded(endpoint, [{ sockets: 100, reads: false, proxied: false }]);
     t.diagnostic(`${growth >> 20} MB`);
   });
   test(`${name}: slow and stalled clients use at most twice the budget`, {
-    tier: 'long',
+    list: 'qualify',
     timeout: 240_000,
   }, async (t) => {
     for (const round of rounds) t.diagnostic(`${(await assertBounded(endpoint, round)) >> 20} MB`);
@@ -249,7 +249,7 @@ test('consumers and listeners that have waited for space receive every message',
 });
 
 test('a node that relays WebSockets to another group grows by at most twice the budget', {
-  tier: 'slow',
+  list: 'test-long',
   timeout: 120_000,
 }, async (t) => {
   // Only the relaying node has a small budget, so that the other one sends a result to every socket.
@@ -280,7 +280,7 @@ test('a node that relays WebSockets to another group grows by at most twice the 
 });
 
 test("a result that has waited five seconds closes its user's stalled connections", {
-  tier: 'slow',
+  list: 'test-long',
   timeout: 120_000,
 }, async () => {
   // The oldest one uses another protocol.

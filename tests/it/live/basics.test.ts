@@ -1,6 +1,7 @@
 // Tests the individual messages of live queries: formats, options, errors, limits and expiry. live/oracle.test.ts
 // compares subscribers' rows with SELECT results under random statements, live/resume.test.ts disconnects after every
 // message, and live/control.test.ts covers schema changes and administrative actions.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { flush } from '../lib/cold.js';

@@ -1,5 +1,6 @@
 // Tests how external events affect subscriptions: tables that are altered or dropped, users who lose their permissions,
 // and administrators who inspect or kill subscriptions.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';
@@ -87,7 +88,9 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
   });
 
   for (const when of ['already exist', 'are created']) {
-    test(`100 subscriptions that ${when} all survive 30 concurrent schema changes`, { tier: 'slow' }, async (t) => {
+    test(`100 subscriptions that ${when} all survive 30 concurrent schema changes`, {
+      list: 'test-long',
+    }, async (t) => {
       await root.all(
         "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')",
       );
@@ -114,7 +117,7 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
   }
 });
 
-test('statements succeed while their table is being altered', { tier: 'slow' }, async () => {
+test('statements succeed while their table is being altered', { list: 'test-long' }, async () => {
   await root.all(
     "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')",
   );

@@ -4,6 +4,7 @@
 //  - It misses no version while it is connected. A resume may skip intermediate versions of a row, but never the
 //    latest one.
 //  - It receives no change that is missing from the database after the restart.
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';

@@ -314,7 +314,7 @@ test('a removed member of a large shared result receives only deletions', async 
   await Promise.all(watchers.map(({ socket }) => socket.close()));
 });
 
-test('large values in a change cost about as much as a complete run', { tier: 'slow' }, async () => {
+test('large values in a change cost about as much as a complete run', { list: 'test-long' }, async () => {
   await createChat(root);
   await root.ok("INSERT INTO c.messages SELECT i, i, 1, 1, 1, 'old' FROM generate_series(1000, 20000) i");
   await root.ok("INSERT INTO c.rooms SELECT i, 'nobody', i FROM generate_series(1000, 8000) i");
@@ -521,7 +521,7 @@ test('maintained results equal a new SELECT after random changes', async () => {
   }
 });
 
-test('maintained results on followers continue through a failover', { tier: 'slow' }, async () => {
+test('maintained results on followers continue through a failover', { list: 'test-long' }, async () => {
   const r = seeded('maintained results in a cluster');
   const nodes = await startCluster({ config });
   const leader = await findLeader(nodes);

@@ -6,6 +6,7 @@
 // rows were last correct, and the statements of that period.
 //
 // Options: { singleGroup: 'wide transaction' }
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy } from '../lib/copy.js';

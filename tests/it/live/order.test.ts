@@ -1,4 +1,5 @@
 // Tests that the `order` field of a subscription ack lets a client sort the rows exactly as the server does.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client, Row } from '../lib/http.js';

@@ -290,14 +290,16 @@ async function playRounds(r: Random, admin: Client, user: Client, rounds: number
   await watcher.socket.close();
 }
 
-test('every live result matches a SELECT after random commits', { tier: 'slow' }, async () => {
+test('every live result matches a SELECT after random commits', { list: 'test-long' }, async () => {
   const r = seeded('live reads');
   for (let world = 0; world < scaled(1); world++) {
     await playRounds(r, root, amy, 40);
   }
 });
 
-test('every live result matches a SELECT on a follower that uses random access paths', { tier: 'slow' }, async () => {
+test('every live result matches a SELECT on a follower that uses random access paths', {
+  list: 'test-long',
+}, async () => {
   const r = seeded('live reads at a follower');
   const more = { 'storage.durability': 'sync', 'execution.random_ways': r.range(1, 1000) };
   const nodes = await startCluster({ config: { ...config, ...more } });

@@ -3,6 +3,7 @@
 //
 // The client's state is cloned after each message of a subscription, and each clone resumes. The resumed clients are
 // cloned and resumed again in the same manner. Every clone must end up with the rows that a SELECT returns.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy, canonical, type KeyMode } from '../lib/copy.js';

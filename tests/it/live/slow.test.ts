@@ -5,7 +5,7 @@
 //
 // Runs alone: it compares latencies.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import type { Socket as NodeSocket } from 'node:net';
@@ -210,7 +210,10 @@ test('a connection with 1,000 busy subscriptions does not delay others', { timeo
   assertTiming(loaded.latency.p99 < 10 * alone.latency.p99 + 500, 'others wait for the flooded connection');
 });
 
-test('stalled readers are disconnected, and their memory is released', { tier: 'long', timeout: 120_000 }, async () => {
+test('stalled readers are disconnected, and their memory is released', {
+  list: 'qualify',
+  timeout: 120_000,
+}, async () => {
   // A STREAM table evicts old rows, so any lasting memory growth is caused by the readers.
   await root.message(
     "CREATE TABLE s.n (id INT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600, MAX_BUFFER = 100)",

@@ -109,7 +109,7 @@ describe('definitions', { concurrency: false }, () => {
 });
 
 test('a group invalidates the cursors that it issued before an ALTER TABLE arrived, also after a move', {
-  tier: 'long',
+  list: 'qualify',
 }, async () => {
   const cluster = await startEightShards({ 'cluster.replication_timeout_ms': 3000 });
   try {

@@ -1,5 +1,6 @@
 // Tests the `sync` request: when `synced` arrives, the client has received every change that was committed before the
 // request, even under load.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -102,7 +103,7 @@ async function check(copies: Copy[], socket: Socket, pending: Map<number, () => 
 }
 
 test('sync holds under load, including for readers that fall behind', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'server internals',
   timeout: 120_000,
 }, async () => {

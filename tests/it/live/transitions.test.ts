@@ -4,6 +4,7 @@
 // or a row that was written after it lost access. A subscriber to changes only must receive exactly the later writes.
 //
 // Options: { singleGroup: 'server internals' }
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -17,7 +18,7 @@ import type { Client, Row } from '../lib/http.js';
 import { shardOf, startEightShards } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { describe, type Options, slowIf, test } from '../lib/test.js';
+import { describe, type Options, longIf, test } from '../lib/test.js';
 import { eventsOf, type Message, Socket } from '../lib/ws.js';
 
 const CONFIG = { 'execution.query_threads': 12, 'live.reevaluate_min_interval_ms': 1 }; // held steps occupy threads
@@ -511,7 +512,7 @@ describe('one server', () => {
   // The sample has one event for each step, and new claims at every sync point.
   declareCrossings(nodes, (point, event, n) => {
     const isSampled = n % Object.keys(EVENTS).length === 0 || (point === 'live.sync_point' && event === 'new claims');
-    return point !== 'live.barrier' && event !== 'a shard move' && { tier: slowIf(!isSampled) };
+    return point !== 'live.barrier' && event !== 'a shard move' && { list: longIf(!isSampled) };
   });
 });
 
@@ -540,7 +541,7 @@ test("a first subscription that has waited gets the claims that another client's
   await checkSubscriber(scene, copy, undefined);
 });
 
-describe('two groups', { tier: 'slow' }, () => {
+describe('two groups', { list: 'test-long' }, () => {
   const nodes: Server[] = [];
   before(async () => {
     const cluster = await startEightShards(CONFIG, replaceableFaults);
@@ -552,8 +553,8 @@ describe('two groups', { tier: 'slow' }, () => {
   });
   after(() => Promise.all(nodes.map((node) => node.stop())));
 
-  // Only the combinations that a single server lacks are in the tier `slow`.
+  // Only the combinations that a single server lacks are in `make test-long`.
   declareCrossings(nodes, (point, event) => ({
-    tier: point === 'live.barrier' || event === 'a shard move' ? 'slow' : 'long',
+    list: point === 'live.barrier' || event === 'a shard move' ? 'test-long' : 'qualify',
   }));
 });

@@ -10,7 +10,7 @@ import { download, reference, storedName, uploadOk } from '../lib/files.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 
 const COUNT = 'SELECT max(body) FROM chat.messages';
 const untilClear = (server: Server) =>
@@ -19,7 +19,7 @@ const untilClear = (server: Server) =>
 for (const isEncrypted of [false, true]) {
   const start = () => Server.start({ config: isEncrypted ? { 'encryption.master_key': masterKey('1') } : {} });
 
-  describe(isEncrypted ? 'with encryption' : 'without encryption', { tier: slowIf(isEncrypted) }, () => {
+  describe(isEncrypted ? 'with encryption' : 'without encryption', { list: longIf(isEncrypted) }, () => {
     test('a corrupt store is a problem until a restart finds it intact', async (t) => {
       const server = await start();
       t.after(() => server.stop());
@@ -63,7 +63,7 @@ for (const isEncrypted of [false, true]) {
       await eventually(async () => assert.ok(!existsSync(join(server.dataDir, 'corrupt-files'))));
     });
 
-    test('a corrupt segment is a problem until its table is restored', { tier: 'slow' }, async (t) => {
+    test('a corrupt segment is a problem until its table is restored', { list: 'test-long' }, async (t) => {
       const server = await start();
       t.after(() => server.stop());
       const root = server.root();
@@ -89,7 +89,7 @@ for (const isEncrypted of [false, true]) {
       assert.equal(Number(await root.value('SELECT count(body) FROM chat.messages')), 9000);
     });
 
-    test('a corrupt upload is a problem until it is intact', { tier: 'slow' }, async (t) => {
+    test('a corrupt upload is a problem until it is intact', { list: 'test-long' }, async (t) => {
       const server = await start();
       t.after(() => server.stop());
       const root = server.root();
@@ -106,7 +106,7 @@ for (const isEncrypted of [false, true]) {
       await untilClear(server);
     });
 
-    test('an export reports a corrupt upload', { tier: 'slow' }, async (t) => {
+    test('an export reports a corrupt upload', { list: 'test-long' }, async (t) => {
       const server = await start();
       t.after(() => server.stop());
       await server.root().all('CREATE NAMESPACE chat; CREATE USER TABLE chat.photos (id INT PRIMARY KEY, photo FILE)');

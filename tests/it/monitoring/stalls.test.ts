@@ -1,6 +1,6 @@
 // Tests that the server reports what its writes wait for.
 //
-// Options: { tier: 'slow', singleGroup: 'server internals' }
+// Options: { list: 'test-long', singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

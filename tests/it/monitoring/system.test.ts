@@ -223,7 +223,7 @@ describe('activity', { concurrency: false }, () => {
     });
   });
 
-  test('system.transactions lists running transactions', { tier: 'slow', timeout: 60_000 }, async () => {
+  test('system.transactions lists running transactions', { list: 'test-long', timeout: 60_000 }, async () => {
     assert.deepEqual(await root.rows('SELECT * FROM system.transactions'), []);
     const seen = new Map<unknown, Record<string, unknown>>();
     // Retry, because the transactions can finish unobserved if the test process stalls.

@@ -251,7 +251,7 @@ test('a copy has the hot and archived rows of its template, and shares no files 
 });
 
 test('statements can be canceled, and only FORCE drops a database that is in use', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'rejected statement',
 }, async (t) => {
   const own = await ownServer(t);

@@ -150,7 +150,7 @@ test('a client that sends without reading is throttled and then disconnected', {
 });
 
 // The client must read in every second, which a loaded machine does not guarantee.
-test('a client that reads slowly but steadily stays connected', { tier: 'long' }, async () => {
+test('a client that reads slowly but steadily stays connected', { list: 'qualify' }, async () => {
   const wire = await mallory();
   wire.socket.pause();
   wire.send(...Array(100).fill(run("SELECT repeat('x', 100000)")), sync);
@@ -178,7 +178,7 @@ test('wrong cancel keys are rate-limited like logins', {
   wire.close();
 });
 
-test('10,000 incomplete startups use little memory and time out', { tier: 'long' }, async () => {
+test('10,000 incomplete startups use little memory and time out', { list: 'qualify' }, async () => {
   const maxFiles = Number(/^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? Infinity);
   const resident = () => Number(/^VmRSS:\s+(\d+)/m.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) * 1024;
   const beginnings = [
@@ -207,7 +207,7 @@ test('10,000 incomplete startups use little memory and time out', { tier: 'long'
   all.forEach((wire) => wire.close());
 });
 
-test('the query rate limit slows a session down with one notice and no errors', { tier: 'slow' }, async () => {
+test('the query rate limit slows a session down with one notice and no errors', { list: 'test-long' }, async () => {
   server.configure({ 'rate_limit.max_queries_per_sec': 50 });
   await server.restart();
   neighbor = await Wire.connect(server, { user: 'alice' });

@@ -82,7 +82,7 @@ test('every kind of read returns a result that exceeds the memory limits', async
   await server.root().fail('SELECT * FROM public.hot', undefined, /max_result_bytes|user_memory_bytes/);
 });
 
-test('a sort in a file agrees with a sort in memory', { tier: 'slow' }, async () => {
+test('a sort in a file agrees with a sort in memory', { list: 'test-long' }, async () => {
   const order = 'ORDER BY room DESC NULLS LAST, left(body, 1)'; // has ties, which stay in the order of the table
   const expected = await wire.rows(`SELECT id, room, left(body, 32) FROM hot WHERE id > 0 ${order} LIMIT ${ROWS}`);
   assert.deepEqual(
@@ -137,7 +137,7 @@ test('a cursor scrolls through its file', async () => {
 });
 
 test('a client that does not read holds no statement, and does not time out', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'server internals',
 }, async () => {
   const slow = await logIn(server, 'slow');
@@ -186,7 +186,7 @@ test('if the disk is full, only results that exceed the memory limit fail', asyn
   assertSeries((await readIds(ann, series(3))).ids, 300);
 });
 
-test('a result that fills a small disk fails alone', { tier: 'slow', skip: withoutSmallDisks() }, async (t) => {
+test('a result that fills a small disk fails alone', { list: 'test-long', skip: withoutSmallDisks() }, async (t) => {
   const disk = new SmallDisk(128);
   const config = { ...LIMITS, 'storage.write_buffer_bytes': 4 * MIB };
   const own = await Server.start({ dataDir: join(disk.path, 'data'), config });
@@ -292,7 +292,7 @@ for (const encrypts of [false, true]) {
 
 for (const encrypts of [false, true]) {
   test(`1 GB takes 32 MB of memory${encrypts ? ', with encryption' : ''}`, {
-    tier: 'long',
+    list: 'qualify',
     timeout: 900_000,
   }, async (t) => {
     const rows = 250_000;

@@ -1,6 +1,7 @@
 // Tests live queries and topics over the PostgreSQL protocol: SUBSCRIBE, LISTEN and NOTIFY.
 //
 // Options: { singleGroup: 'routing' }
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { scrape } from '../lib/metrics.js';

@@ -107,7 +107,7 @@ describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
   });
   after(() => postgres.stop());
 
-  test('every relation is readable and has the same columns as in PostgreSQL 15', { tier: 'slow' }, async () => {
+  test('every relation is readable and has the same columns as in PostgreSQL 15', { list: 'test-long' }, async () => {
     const names = await column(
       admin,
       `SELECT oid::regclass FROM pg_class

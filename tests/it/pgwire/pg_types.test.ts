@@ -111,7 +111,7 @@ test('every type matches PostgreSQL as parameter and result, in text and binary'
 });
 
 test('arrays of every type match PostgreSQL as parameter and result, in text and binary', {
-  tier: 'slow',
+  list: 'test-long',
   skip,
 }, async () => {
   const pair = await servers.connect('every_array');

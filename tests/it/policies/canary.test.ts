@@ -1,6 +1,7 @@
 // Tests that rows hidden by policies leave no trace. Every hidden row contains a canary value, which must not appear in
 // any response. A user's responses must also be identical before and after the hidden rows are inserted, so that no
 // count, rank or error reveals them.
+// Also in test-long: models
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { startOneOrThree } from '../lib/cluster.js';

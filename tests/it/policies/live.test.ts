@@ -1,5 +1,6 @@
 // Tests live queries on tables with policies. While memberships change, the rows that a client builds from its messages
 // must equal a SELECT by the same user, and no message may contain a row that the user cannot see.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
@@ -332,7 +333,7 @@ async function runRandom(r: Random, root: Client, readers: Client[], policy: str
 }
 
 test('subscribed rows match a SELECT under random writes, membership changes and disconnects', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const r = seeded('policies');
   for (const policy of policies) {
@@ -360,7 +361,7 @@ test('no event names a row that the client lacks while members join and leave', 
   assert.deepEqual([...wrong, ...copies.flatMap(({ sql, anomalies }) => anomalies.map((a) => `${sql}: ${a}`))], []);
 });
 
-test('subscribed rows match a SELECT on each node of a three-node cluster', { tier: 'slow' }, async () => {
+test('subscribed rows match a SELECT on each node of a three-node cluster', { list: 'test-long' }, async () => {
   const nodes = await startCluster({});
   try {
     const leader = await findLeader(nodes);

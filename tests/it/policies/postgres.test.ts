@@ -6,6 +6,7 @@
 //
 // KL_IT_SEED reproduces a run, and KL_IT_SCALE sets its length. KL_IT_NODES=3 connects each user to a different node of
 // a cluster. The test is skipped if PostgreSQL is not installed.
+// Also in test-long: models
 import assert from 'node:assert/strict';
 import { request } from 'node:http';
 import { test } from 'node:test';

@@ -14,7 +14,7 @@ import type { Client } from '../lib/http.js';
 import { MockKafka } from '../lib/kafka.js';
 import { Agent } from '../lib/mcp.js';
 import { Server } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { soon } from '../lib/webhooks.js';
 import { copyData, copyDone, PASSWORD, Wire } from '../lib/wire.js';
@@ -367,8 +367,8 @@ async function checkColumn(name: string, rule?: Rule): Promise<void> {
 }
 
 for (const [name, rule] of Object.entries(RULES)) {
-  const tier = slowIf(['CHECK constraint', 'size quota', 'referencing row', 'foreign key constraint'].includes(name));
-  test(`every path obeys a ${name}`, { tier }, async (t) => {
+  const list = longIf(['CHECK constraint', 'size quota', 'referencing row', 'foreign key constraint'].includes(name));
+  test(`every path obeys a ${name}`, { list }, async (t) => {
     const run = (sql: string, each?: (user: string) => string) =>
       root.all([sql, ...writers.flatMap((w) => each?.(w.name) ?? [])].join(';'));
     await reset();

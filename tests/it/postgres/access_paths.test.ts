@@ -7,7 +7,7 @@
 // KL_IT_SEED repeats a run, and KL_IT_SCALE sets its length. KL_IT_ALL prints each difference immediately, with the
 // tables and the plan.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { missing } from '../../clients/example.js';

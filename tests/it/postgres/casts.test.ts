@@ -2,7 +2,7 @@
 // match, and a cast that fails on one must fail on all. The exceptions are the accepted string formats and value ranges
 // that docs/reference/differences.md lists.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond } from '../lib/http.js';

@@ -1,7 +1,7 @@
 // Compares generated columns, and indexes with expressions and other clauses, with PostgreSQL: their entries in the
 // catalog, their errors, and random statements on hot and archived rows.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { after, before, describe, test } from 'node:test';

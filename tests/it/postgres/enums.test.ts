@@ -1,6 +1,6 @@
 // Compares the order of enums with PostgreSQL. Results are cast to text, which is the type that clients see here.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import { compareNative } from '../lib/pgnative.js';
 
 const tables = [

@@ -1,6 +1,6 @@
 // Compares aggregates, window frames and grouping sets in the native executor with PostgreSQL.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import { compareNative } from '../lib/pgnative.js';
 
 const tables = [

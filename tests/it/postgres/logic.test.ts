@@ -8,7 +8,7 @@
 //
 // KL_IT_SEED repeats a run, and KL_IT_SCALE sets its length.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond, type Client } from '../lib/http.js';

@@ -13,7 +13,7 @@ import { runQuery, ServerPair, type Pair, type PgResult } from '../lib/pgpair.js
 import { createProject } from '../lib/project.js';
 import { quick, Random, scaled, seeded } from '../lib/random.js';
 import { fewDeletedKeys } from '../lib/server.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 import { PASSWORD, type Wire } from '../lib/wire.js';
 
 const STATEMENTS_PER_SCHEMA = quick ? 35 : 100;
@@ -224,7 +224,7 @@ describe('random migrations', { skip: Postgres.missing() }, () => {
       const archives = (n + c) % 4 >= 2;
       const random = new Random(seeds.int(2 ** 31));
       const title = `${client}: schema ${n} with ${archives ? 'archived' : 'hot'} ${userTables ? 'USER' : 'SHARED'} rows`;
-      test(title, { tier: slowIf(userTables !== (client === 'kalam migrate')) }, async (t) => {
+      test(title, { list: longIf(userTables !== (client === 'kalam migrate')) }, async (t) => {
         const evolution = new Evolution(servers, `m${c}_${n}`, { client, userTables, archives }, random);
         await evolution.start(t);
         await evolution.evolve().catch((error) => {

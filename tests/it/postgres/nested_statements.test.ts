@@ -1,6 +1,6 @@
 // Compares functions and BEFORE triggers that access tables in the middle of another statement with PostgreSQL.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import { compareNative } from '../lib/pgnative.js';
 
 const plpgsql = (header: string, body: string) =>

@@ -1,6 +1,6 @@
 // Compares decimal columns and expressions whose scale varies with PostgreSQL, with and without acceleration.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import { compareNative } from '../lib/pgnative.js';
 
 const tables = [

@@ -5,7 +5,7 @@
 //
 // KL_IT_SEED reproduces a run, and KL_IT_SCALE sets its length. The tests are skipped if PostgreSQL is not installed.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flushAll } from '../lib/cold.js';

@@ -2,7 +2,7 @@
 // PostgreSQL does, plus 1,000. Unlike timings, row counts do not depend on the machine's load. The seeds are fixed;
 // `make bench NAME=queries` uses new ones and also measures time.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Draw, withLiterals } from '../lib/app/draw.js';

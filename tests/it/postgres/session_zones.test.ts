@@ -100,7 +100,7 @@ describe('time settings', { skip: Postgres.missing() }, () => {
     }
   });
 
-  test('queries follow the zone on hot and archived rows', { tier: 'slow' }, async () => {
+  test('queries follow the zone on hot and archived rows', { list: 'test-long' }, async () => {
     const pair = await servers.connect('reads');
     await pair.ok(TABLE);
     await pair.there.rows(UNORDERED);

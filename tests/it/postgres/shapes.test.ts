@@ -1,6 +1,6 @@
 // Compares joins, set operations, WITH and large statements in the native executor with PostgreSQL.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import { compareNative } from '../lib/pgnative.js';
 
 const tables = [

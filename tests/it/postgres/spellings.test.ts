@@ -134,10 +134,10 @@ describe('the definitions of the SQL tests', { skip: Postgres.missing() }, () =>
 
   for (const file of FILES) {
     const definitions = definitionsOf(file);
-    const tier = SAMPLE.includes(file) ? undefined : 'long';
+    const list = SAMPLE.includes(file) ? undefined : 'qualify';
     if (definitions.length === 0) continue;
 
-    test(`${file}: comments and quotes do not change the catalog`, { tier }, async (t) => {
+    test(`${file}: comments and quotes do not change the catalog`, { list }, async (t) => {
       const [original, respelled] = await Promise.all([Server.start(), Server.start()]);
       t.after(() => Promise.all([original.stop(), respelled.stop()]));
       const random = seeded('spellings');
@@ -157,7 +157,7 @@ describe('the definitions of the SQL tests', { skip: Postgres.missing() }, () =>
       await compare();
     });
 
-    test(`${file}: the output of pg_dump --quote-all-identifiers loads`, { tier }, async (t) => {
+    test(`${file}: the output of pg_dump --quote-all-identifiers loads`, { list }, async (t) => {
       const server = await Server.start();
       t.after(() => server.stop());
       const schemas = await pg.ok(

@@ -105,7 +105,7 @@ describe('trigrams', { skip: Postgres.missing() }, () => {
 
       if (executor !== 'auto') return;
 
-      test('every character is treated alike', { tier: 'slow' }, async () => {
+      test('every character is treated alike', { list: 'test-long' }, async () => {
         const codes = 'generate_series(1, 131071) AS g(i) WHERE i NOT BETWEEN 55296 AND 57343';
         await compare(`SELECT i, unaccent(chr(i)) FROM ${codes} AND unaccent(chr(i)) <> chr(i) ORDER BY i`);
 

@@ -1,6 +1,6 @@
 // Compares values that are represented by another type, such as rows as JSON, with PostgreSQL.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import { compareNative } from '../lib/pgnative.js';
 
 const tables = [

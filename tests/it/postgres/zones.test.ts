@@ -1,6 +1,6 @@
 // Compares time zones in the native executor with PostgreSQL.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compareNative } from '../lib/pgnative.js';

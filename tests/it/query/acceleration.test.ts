@@ -136,7 +136,7 @@ test('functions', async () => {
   assert.deepEqual(invalid, []);
 });
 
-test('binary operators and casts', { tier: 'slow' }, async () => {
+test('binary operators and casts', { list: 'test-long' }, async () => {
   const operators =
     `+ - * / % ^ || = <> < <= > >= ~~ !~~ ~~* !~~* ~ !~ ~* !~* -> ->> ? #> #>> @> <@ ?| ?& #- & | # << >>
     <<= >>= && @@ @? <-> <=> <#>`.split(/\s+/);
@@ -160,7 +160,7 @@ test('binary operators and casts', { tier: 'slow' }, async () => {
   assert.ok(valid > 50, `${valid} expressions`);
 });
 
-test('other operators', { tier: 'slow' }, async () => {
+test('other operators', { list: 'test-long' }, async () => {
   const tests = ['NULL', 'TRUE', 'FALSE', 'UNKNOWN'].flatMap((what) => [`b0 IS ${what}`, `b0 IS NOT ${what}`]);
   const numbers = [...'hilrdnx'].map((type) => operand(type, 0));
   for (const expression of [
@@ -230,7 +230,7 @@ test('a condition that is always NULL removes the rows of an outer join', async 
   }
 });
 
-test('grouping sets, bitwise aggregates and frames', { tier: 'slow' }, async () => {
+test('grouping sets, bitwise aggregates and frames', { list: 'test-long' }, async () => {
   for (const query of [
     'SELECT k0, count(*), sum(k0) FROM ROWS_ GROUP BY GROUPING SETS (k0, k0, (), ()) ORDER BY 1, 2',
     'SELECT b0, upper(t0), grouping(b0), count(*) FROM ROWS_ GROUP BY b0, ROLLUP (upper(t0)) ORDER BY 1, 2, 4',

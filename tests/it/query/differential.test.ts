@@ -402,7 +402,7 @@ test('both executors return the expected results for earlier regressions', async
   }
 });
 
-test('the native executor and DuckDB agree on random statements', { tier: 'slow', timeout: 300_000 }, async () => {
+test('the native executor and DuckDB agree on random statements', { list: 'test-long', timeout: 300_000 }, async () => {
   const random = seeded('differential');
   const generator = new Generator(random);
   const total = scaled(400);
@@ -441,7 +441,10 @@ test('the native executor and DuckDB agree on random statements', { tier: 'slow'
   );
 });
 
-test('the native executor and DuckDB agree on joins and subqueries', { tier: 'slow', timeout: 300_000 }, async () => {
+test('the native executor and DuckDB agree on joins and subqueries', {
+  list: 'test-long',
+  timeout: 300_000,
+}, async () => {
   const random = seeded('differential joins');
   for (const sql of joinTables(random)) {
     await Promise.all([native.message(sql), duck.message(sql)]);

@@ -18,7 +18,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-test('two queries that spill concurrently each read back their own rows', { tier: 'slow' }, async () => {
+test('two queries that spill concurrently each read back their own rows', { list: 'test-long' }, async () => {
   const n = 600_000;
   await server.root().ok('CREATE TABLE numbers (n INT PRIMARY KEY)');
   await server.root().ok('INSERT INTO numbers SELECT generate_series(0, 999)');

@@ -93,7 +93,7 @@ const joined = (depth: number) =>
   `ON ${column(['x'])} = ${column(['y'])} ${random.chance(0.3) ? `AND ${comparison()}` : ''}`;
 
 // This many statements would also exhaust a DuckDB instance's memory if the state that they leave in it were unbounded.
-test('pushdown does not change the results of random joins', { tier: 'slow' }, async () => {
+test('pushdown does not change the results of random joins', { list: 'test-long' }, async () => {
   for (let i = 0; i < scaled(60); i++) {
     await assertSameResult(`WITH shared AS (SELECT k, v FROM c) SELECT x.k, x.v, y.k, y.v, z.k, z.v
       FROM ${joined(0)} ${join()} ${relation(1)} z ON ${column()} = ${column(['z'])}

@@ -1,7 +1,7 @@
 // Tests GROUP BY, DISTINCT and window functions in the native executor. Results must match PostgreSQL's whether an
 // index provides all, part or none of the sort order. With a LIMIT, an index must avoid a full scan.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Postgres } from '../lib/pg.js';

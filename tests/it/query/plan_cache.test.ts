@@ -103,7 +103,10 @@ const outcome = (r: Reply): string =>
     ? `error ${r.error!.code}`
     : JSON.stringify([r.results[0].schema?.map((c) => c.data_type), r.results[0].rows, r.results[0].message]);
 
-test('results do not depend on statement order or plan cache size', { tier: 'slow', timeout: 240_000 }, async () => {
+test('results do not depend on statement order or plan cache size', {
+  list: 'test-long',
+  timeout: 240_000,
+}, async () => {
   const random = seeded('shapes');
   const statements = Array.from({ length: scaled(600) }, () =>
     random.pick(templates).replace(/\?/g, () => random.pick(literals)),

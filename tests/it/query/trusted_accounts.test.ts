@@ -174,7 +174,7 @@ test("with the default settings, a backend's GROUP BY loads DuckDB, and a user's
   }
 });
 
-test('the routes of trusted accounts load DuckDB', { tier: 'slow' }, async (t) => {
+test('the routes of trusted accounts load DuckDB', { list: 'test-long' }, async (t) => {
   for (const [name, route] of Object.entries(TRUSTED)) {
     await t.test(name, async (each) => {
       const callers = await start(each);
@@ -186,7 +186,7 @@ test('the routes of trusted accounts load DuckDB', { tier: 'slow' }, async (t) =
 });
 
 // This also shows that the routes of the first test are able to reach DuckDB. Policies always run natively.
-test('execution.accelerate_untrusted extends acceleration to all callers', { tier: 'slow' }, async (t) => {
+test('execution.accelerate_untrusted extends acceleration to all callers', { list: 'test-long' }, async (t) => {
   for (const [name, route] of Object.entries(UNTRUSTED).filter(([each]) => each !== 'a policy')) {
     await t.test(name, async (each) => {
       const callers = await start(each, { 'execution.accelerate_untrusted': true });

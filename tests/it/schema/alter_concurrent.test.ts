@@ -1,5 +1,6 @@
 // Tests ALTER TABLE with concurrent writers. A new constraint must hold for every row, including rows written while the
 // existing ones are being validated.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from '../lib/cold.js';

@@ -1,6 +1,6 @@
 // Compares changes of keys, names and triggers, and the clauses that have no effect, with PostgreSQL.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { checkData, flushAll } from '../lib/cold.js';

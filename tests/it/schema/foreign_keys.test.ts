@@ -62,7 +62,7 @@ function randomWrite(r: Random, ns: string): string {
 }
 
 test('random writes give the same errors and rows as in PostgreSQL', {
-  tier: 'slow',
+  list: 'test-long',
   skip: Postgres.missing(),
 }, async () => {
   const r = seeded('foreign keys', 1);
@@ -283,7 +283,7 @@ test('a restore recovers foreign keys, runs no referential actions and creates n
   assert.equal(await count('bk.c', ann), 0);
 });
 
-test('foreign keys and their actions are replicated to every node of a cluster', { tier: 'slow' }, async () => {
+test('foreign keys and their actions are replicated to every node of a cluster', { list: 'test-long' }, async () => {
   const nodes = await startCluster();
   const [a, b, c] = nodes.map((n) => n.root());
   await eventually(() => a.all('CREATE TABLE IF NOT EXISTS p (id INT PRIMARY KEY)'), 30_000);

@@ -1,11 +1,12 @@
 // Tests CREATE INDEX during concurrent writes. A finished index must match the table, and a unique index must contain
 // no duplicates. A build that fails, or whose table is dropped, must leave nothing behind.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually, pace, scaled, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 
 const random = seeded('index build');
 const rows = scaled(8_000);
@@ -55,7 +56,7 @@ async function checkIndex(table: string, index: string, column: string, client =
 
 for (const type of ['USER', 'SHARED']) {
   test(`${type}: indexes built during writes by 16 clients match the table`, {
-    tier: slowIf(type === 'SHARED'),
+    list: longIf(type === 'SHARED'),
     timeout: 180_000,
   }, async () => {
     const table = `b.busy_${type.toLowerCase()}`;
@@ -186,7 +187,7 @@ test('a column keeps its type, and an index is never lost, while builds cannot f
 });
 
 test('an index build handles concurrent ALTER, DROP and client disconnect', {
-  tier: 'slow',
+  list: 'test-long',
   timeout: 180_000,
 }, async () => {
   const users = await Promise.all(['p1', 'p2', 'p3'].map((u) => server.createUser(u, 'service')));
@@ -281,7 +282,7 @@ test('an index build handles concurrent ALTER, DROP and client disconnect', {
   }
 });
 test('joins and transactions are correct while their index is created and dropped', {
-  tier: 'slow',
+  list: 'test-long',
   timeout: 60_000,
 }, async () => {
   await root.message("CREATE TABLE b.going (id INT PRIMARY KEY, v INT, k TEXT) WITH (TYPE = 'SHARED')");

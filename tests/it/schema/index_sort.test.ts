@@ -8,7 +8,7 @@ import { awaitJob, checkData, flush, jobOf } from '../lib/cold.js';
 import { filesBelow, filesWith, masterKey } from '../lib/encryption.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { type Config, Server } from '../lib/server.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 
 const ROWS = 12_000; // half of them are archived, and either half is enough for a sorted run
 const CANARY = 'qzvxjcanary';
@@ -74,7 +74,7 @@ async function start(t: TestContext, type: string, config: Config = {}) {
 describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => {
   for (const type of ['USER', 'SHARED']) {
     test(`matches a ${type} table that is being changed and flushed`, {
-      tier: slowIf(type === 'SHARED'),
+      list: longIf(type === 'SHARED'),
     }, async (t) => {
       const { root, staged, duringWrites, assertMatches, assertIntact } = await start(t, type);
       for (let round = 0; round < scaled(1); round++) {
@@ -106,8 +106,8 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
 
   // The second run has the archived rows. Without "!", the ingestion fails, and the commit replays its operations.
   for (const fault of ['bulk.take:1!', 'bulk.take:1+', 'bulk.end:2!', 'walk.commit:2!']) {
-    const tier = fault === 'bulk.take:1!' ? 'slow' : 'long';
-    test(`survives the fault ${fault}`, { tier }, async (t: TestContext) => {
+    const list = fault === 'bulk.take:1!' ? 'test-long' : 'qualify';
+    test(`survives the fault ${fault}`, { list }, async (t: TestContext) => {
       const { root, restart, duringWrites, assertMatches, assertIntact } = await start(t, 'SHARED');
       await restart(fault);
       const create = root.sql('CREATE UNIQUE INDEX by_u ON t (u)').catch(() => undefined);
@@ -120,7 +120,7 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
     });
   }
 
-  test('encrypts its temporary files', { tier: 'slow' }, async (t) => {
+  test('encrypts its temporary files', { list: 'test-long' }, async (t) => {
     const config = { 'encryption.master_key': masterKey('a') };
     const { server, root, staged, restart, assertMatches } = await start(t, 'SHARED', config);
     await restart('walk.commit:1!');
@@ -132,7 +132,7 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
     await assertMatches('k');
   });
 
-  test('leaves nothing of a user who is erased meanwhile', { tier: 'slow' }, async (t) => {
+  test('leaves nothing of a user who is erased meanwhile', { list: 'test-long' }, async (t) => {
     const { server, root, restart } = await start(t, 'USER');
     await root.ok('CREATE USER ann');
     await root.ok(`EXECUTE AS USER 'ann' (${insert(1, ROWS).replace(CANARY, 'erasedcanary')})`);
@@ -150,7 +150,7 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
   });
 
   test('needs several runs for one partition, and falls back during large transactions', {
-    tier: 'long',
+    list: 'qualify',
   }, async (t) => {
     const { root, duringWrites, assertMatches, assertIntact } = await start(t, 'SHARED');
     await root.ok(insert(ROWS + 1, 8 * ROWS));

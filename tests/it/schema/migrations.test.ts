@@ -58,7 +58,7 @@ test('a sequence is restored from a backup, and erased with its user', async () 
   assert.equal(await ann.value(insert), 1);
 });
 
-test('a new leader continues a sequence', { tier: 'slow' }, async (t) => {
+test('a new leader continues a sequence', { list: 'test-long' }, async (t) => {
   const nodes = await startCluster(),
     insert = 'INSERT INTO c.t DEFAULT VALUES RETURNING id';
   t.after(() => Promise.all(nodes.map((node) => node.kill())));

@@ -148,7 +148,7 @@ async function write(r: Random, table: string, client: Client | OpenTransaction)
   assert.deepEqual(changed.flat().sort(), expected.flat().sort(), `${change} ${where} with ${params}`);
 }
 
-test('searches with an index return the same rows as a scan', { tier: 'slow' }, async () => {
+test('searches with an index return the same rows as a scan', { list: 'test-long' }, async () => {
   const r = seeded('GIN index');
   const [root, ann] = [server.root(), await server.createUser('ann')];
   await root.all(`CREATE USER TABLE own (${COLUMNS}); CREATE SHARED TABLE common (${COLUMNS});

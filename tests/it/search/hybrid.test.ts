@@ -97,7 +97,7 @@ test('HYBRID works with window functions, large limits and volatile filters', as
   assert.equal((await root.rows(search('quick', 'WHERE random() >= 0'), ['rare', vector()])).length, 10);
 });
 
-test('HYBRID works on archived rows and after a restart', { tier: 'slow' }, async () => {
+test('HYBRID works on archived rows and after a restart', { list: 'test-long' }, async () => {
   await flush(root, 'h.quick');
   assert.ok((await agreement()) >= 0.95);
   await server.restart();

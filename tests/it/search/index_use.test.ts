@@ -5,7 +5,7 @@ import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 const ROWS = 4500;
@@ -129,7 +129,7 @@ for (const tier of ['hot', 'archived']) {
   for (const level of ['READ COMMITTED', 'REPEATABLE READ']) {
     const singleGroup = tier === 'hot' && level === 'REPEATABLE READ' ? 'exact output' : undefined;
     test(`searches see the changes of their transaction: ${tier} rows, ${level}`, {
-      tier: slowIf(tier === 'archived'),
+      list: longIf(tier === 'archived'),
       singleGroup,
     }, async (t) => {
       t.after(() => admin.rows('ROLLBACK'));

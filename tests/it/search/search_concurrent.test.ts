@@ -3,7 +3,8 @@
 // immediately find its rows by word and by vector, and must never find rows that were deleted or rolled back.
 // KL_IT_SEED repeats the random choices, but not their interleaving.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { compact, flush } from '../lib/cold.js';

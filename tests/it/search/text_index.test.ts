@@ -170,7 +170,10 @@ test('rows that were archived before the index was created are indexed', async (
   assert.deepEqual(await root.rows(`SELECT id FROM x.archived WHERE body @@ 'rare'`), [[500], [1000], [1500], [2000]]);
 });
 
-test('an index is rebuilt when most of its rows have been deleted', { pausesMoves: true, tier: 'slow' }, async () => {
+test('an index is rebuilt when most of its rows have been deleted', {
+  pausesMoves: true,
+  list: 'test-long',
+}, async () => {
   const root = server.root();
   await root.all(`CREATE TABLE x.old (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
     CREATE INDEX ON x.old USING text (body);
@@ -226,7 +229,7 @@ test('the index is used for a concatenation of indexed columns', async () => {
 });
 
 test('a prefix that matches many words needs memory per row, not per word', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'exact output',
 }, async () => {
   const small = await Server.start({ config: { 'limits.user_memory_bytes': 4 << 20 } });

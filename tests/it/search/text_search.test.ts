@@ -149,7 +149,7 @@ describe('text search in live queries and under a timeout', () => {
     await socket.close();
   });
 
-  test('a search through long strings is canceled by the statement timeout', { tier: 'slow' }, async () => {
+  test('a search through long strings is canceled by the statement timeout', { list: 'test-long' }, async () => {
     await root.ok(`INSERT INTO s.m SELECT i, repeat('lorem ipsum dolor ', 20000) FROM generate_series(10, 200) s(i)`);
     const search = `SELECT count(*) FROM s.m WHERE body @@ '"ipsum lorem"'`;
     const reply = await root.sql(`SET statement_timeout = '50ms'; ${search}`);

@@ -5,7 +5,7 @@ import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { eventually, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 const random = seeded('vector filters');
@@ -157,7 +157,7 @@ test('a second sort key decides among equal vectors', async () => {
 
 for (const tier of ['hot', 'archived']) {
   test(`filters, joins and policies return the full LIMIT: ${tier} rows`, {
-    tier: slowIf(tier !== 'hot'),
+    list: longIf(tier !== 'hot'),
   }, async () => {
     if (tier === 'archived') await flush(server.root(), 'public.chunks');
     for (const n of SHARES) {

@@ -157,7 +157,7 @@ test('an index over many rows is used, and reflects each change immediately', as
 });
 
 // Equal embeddings are common, because short strings such as "ok" and "thanks" repeat.
-test('rows with equal embeddings do not hide other rows', { tier: 'slow' }, async () => {
+test('rows with equal embeddings do not hide other rows', { list: 'test-long' }, async () => {
   const root = server.root();
   await root.ok(`CREATE TABLE v.same (id BIGINT PRIMARY KEY, kind INT, e EMBEDDING(${dim})) WITH (TYPE = 'SHARED')`);
   const spread = () => Array.from({ length: dim }, () => Math.fround(random.next() + random.next() - 1));
@@ -177,7 +177,7 @@ test('rows with equal embeddings do not hide other rows', { tier: 'slow' }, asyn
   await eventually(async () => assert.equal(files().length, others));
 });
 
-test('the index catches up with many new rows, and finds archived rows', { tier: 'slow' }, async () => {
+test('the index catches up with many new rows, and finds archived rows', { list: 'test-long' }, async () => {
   await shared.insert(1_500);
   await shared.assertRecall();
   await shared.untilIndexed();
@@ -203,7 +203,7 @@ test('a search with a slow filter does not block index maintenance', async () =>
   assert.notEqual((await slow).status, 200);
 });
 
-test('deleted rows are skipped once, not by every search', { tier: 'slow' }, async () => {
+test('deleted rows are skipped once, not by every search', { list: 'test-long' }, async () => {
   const root = server.root();
   const plan = async () =>
     (await root.rows(`EXPLAIN ANALYZE SELECT id FROM v.shared ORDER BY e <=> '[${vector()}]' LIMIT ${k}`)).join('\n');
@@ -217,7 +217,7 @@ test('deleted rows are skipped once, not by every search', { tier: 'slow' }, asy
   await shared.assertRecall();
 });
 
-test('the index survives a restart, a crash, and a corrupt or missing file', { tier: 'slow' }, async () => {
+test('the index survives a restart, a crash, and a corrupt or missing file', { list: 'test-long' }, async () => {
   assert.equal(files().length, 1);
   for (const mode of ['restart', 'kill'] as const) {
     if (mode === 'kill') {
@@ -263,7 +263,9 @@ test('a USER table has a graph for each user who has many rows', { pausesMoves: 
   await eventually(() => assert.equal(countFiles(), before - 1), 30_000);
 });
 
-test('an index build that outlasts the statement timeout finishes in the background', { tier: 'slow' }, async () => {
+test('an index build that outlasts the statement timeout finishes in the background', {
+  list: 'test-long',
+}, async () => {
   const brief = await Server.start({ config: { 'execution.statement_timeout_ms': 10_000 } });
   const root = brief.root();
   await root.all(`CREATE NAMESPACE v; CREATE TABLE v.t (id BIGINT PRIMARY KEY, kind INT, e EMBEDDING(${dim}))`);
@@ -291,7 +293,7 @@ test('SHOW CREATE TABLE includes the index, and dropping it removes its files', 
 });
 
 test('an index search succeeds if its candidates exceed the byte limit of an event loop', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const root = server.root();
   await root.ok(`CREATE TABLE v.wide (id BIGINT PRIMARY KEY, kind INT, e EMBEDDING(${dim}))`);

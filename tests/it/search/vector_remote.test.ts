@@ -1,6 +1,6 @@
 // Tests a vector index over rows in a slow storage. Only the searches that need those rows may wait.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { flush } from '../lib/cold.js';

@@ -233,7 +233,7 @@ describe('jobs', { concurrency: true }, () => {
     assert.equal(await wire.value("SELECT extversion FROM pg_extension WHERE extname = 'pg_cron'"), '1.6');
   });
 
-  test('a test database stores jobs, but does not run them', { tier: 'slow' }, async (t) => {
+  test('a test database stores jobs, but does not run them', { list: 'test-long' }, async (t) => {
     const main = await Wire.connect(server, { user: 'admin', password: PASSWORD });
     await main.rows('CREATE DATABASE test_jobs');
     const wire = await Wire.connect(server, {
@@ -330,7 +330,7 @@ describe('jobs', { concurrency: true }, () => {
   }
 });
 
-test('a job waits for its resumed write over all users', { tier: 'long' }, async (t) => {
+test('a job waits for its resumed write over all users', { list: 'qualify' }, async (t) => {
   const server = await ownServer(t);
   await server.root().all('CREATE EXTENSION pg_cron; CREATE USER TABLE counts (n INT); INSERT INTO counts VALUES (0)');
   const job = await schedule(
@@ -348,7 +348,7 @@ test('a job waits for its resumed write over all users', { tier: 'long' }, async
   assert.equal(await server.root().value('SELECT n FROM counts'), 1);
 });
 
-test('there are at most 1,000 jobs, which can all be due at once', { tier: 'long' }, async (t) => {
+test('there are at most 1,000 jobs, which can all be due at once', { list: 'qualify' }, async (t) => {
   const clock = adjustableClock();
   const root = (await ownServer(t, { env: clock.env })).root();
   await root.ok('CREATE EXTENSION pg_cron');
@@ -359,7 +359,7 @@ test('there are at most 1,000 jobs, which can all be due at once', { tier: 'long
   await eventually(async () => assert.deepEqual(await root.rows(runs), [[1000, 1000]]), 120_000);
 });
 
-test('a correction of the clock does not postpone a job', { tier: 'long' }, async (t) => {
+test('a correction of the clock does not postpone a job', { list: 'qualify' }, async (t) => {
   const clock = adjustableClock();
   const server = await ownServer(t, { env: clock.env });
   clock.set(100);

@@ -8,7 +8,7 @@ import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { type Config, makeStorageDir, Server } from '../lib/server.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 
 const patience = 30_000;
 const until = (read: () => Promise<unknown>, expected: unknown) =>
@@ -42,7 +42,7 @@ const untilDone = (server: Server) =>
 
 describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
   for (const fault of ['due.run:2!', 'due.finish:1!', 'flush.begin:1!']) {
-    test(`a crash at ${fault} loses no work`, { tier: slowIf(fault !== 'due.run:2!') }, async (t) => {
+    test(`a crash at ${fault} loses no work`, { list: longIf(fault !== 'due.run:2!') }, async (t) => {
       const { server, clock, restart } = await start(t, {}, fault);
       await createWork(server.root());
       clock.set(8 * 24);
@@ -63,7 +63,7 @@ describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
   });
 
   test('a data directory from before the due list is scanned, even if the first scan crashes', {
-    tier: 'slow',
+    list: 'test-long',
   }, async (t) => {
     // With these faults, the server writes neither keys nor the record of a finished scan.
     const { server, clock, restart } = await start(t, {}, 'due.omit:1+,due.scan:1+');
@@ -79,7 +79,7 @@ describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
     await until(() => server.root().value('SELECT count(*) FROM system.erasures'), '1');
   });
 
-  test('settings that are reverted before their scan has finished lose no work', { tier: 'slow' }, async (t) => {
+  test('settings that are reverted before their scan has finished lose no work', { list: 'test-long' }, async (t) => {
     const { server, clock, restart } = await start(t);
     await createWork(server.root());
     clock.set(8 * 24);

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { mkdirSync, readFileSync, readdirSync, readlinkSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { build, cleanEnv, isSanitized, makeTempDir } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 
 const root = join(import.meta.dirname, '../../..');
 const host = join(build, 'tests/embedding-host');
@@ -22,7 +22,7 @@ for (const [scenario, title] of Object.entries({
   fork: 'a forked child can exit, while the database is open and afterward',
   close: 'closing ends the calls of other threads, and keeps exactly the acknowledged writes',
 })) {
-  test(title, { tier: slowIf(scenario === 'reopen'), timeout: 200_000 }, () =>
+  test(title, { list: longIf(scenario === 'reopen'), timeout: 200_000 }, () =>
     assert.doesNotThrow(() => run(host, [scenario])),
   );
 }

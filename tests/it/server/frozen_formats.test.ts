@@ -12,7 +12,7 @@ import { flushAll } from '../lib/cold.js';
 import { runJob } from '../lib/group_recovery.js';
 import { eventually } from '../lib/random.js';
 import { cleanEnv, makeStorageDir, Server, serverBinary } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 
 /** The contents that no fixture has, with the reasons. */
 const ABSENT: Record<string, string> = {
@@ -114,8 +114,8 @@ test('the fixtures have every kind of stored data', () => {
 
 for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.backup)) {
   // A backup of several groups consists of ordinary backups, so `make test` omits it.
-  const tier = expected.groups > 0 ? 'long' : undefined;
-  test(`the backup of ${path} is restored with its log`, { tier }, async (t: TestContext) => {
+  const list = expected.groups > 0 ? 'qualify' : undefined;
+  test(`the backup of ${path} is restored with its log`, { list }, async (t: TestContext) => {
     fixture.setTime(clock, expected.time);
     const server = await Server.start({ dir: makeStorageDir(), config: expected.config, env: clock.env });
     killAfter(t, [server]);
@@ -182,8 +182,8 @@ for (const { path, dir, expected } of fixtures.filter(
 
 for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.awaited)) {
   const isVariation = /\/(compact|erase_user|export|flush|kafka|rotate_keys|shorten_history)\./.test(path);
-  const tier = expected.groups > 0 ? 'long' : slowIf(isVariation);
-  test(`the interrupted job of ${path} is resumed`, { tier }, async (t: TestContext) => {
+  const list = expected.groups > 0 ? 'qualify' : longIf(isVariation);
+  test(`the interrupted job of ${path} is resumed`, { list }, async (t: TestContext) => {
     fixture.setTime(clock, expected.time);
     const nodes = await fixture.startNodes(dir, expected, { env: clock.env });
     killAfter(t, nodes);

@@ -240,7 +240,7 @@ for (const scheme of ['http', 'https']) {
   });
 }
 
-test('a request that begins before the keep-alive period ends is served after it', { tier: 'long' }, async (t) => {
+test('a request that begins before the keep-alive period ends is served after it', { list: 'qualify' }, async (t) => {
   const strict = await Server.start({ config: { 'performance.keepalive_timeout': 3 } });
   t.after(() => strict.stop());
   const socket = connect(strict.port, '127.0.0.1');

@@ -70,7 +70,7 @@ test('psql and kalam verify the same certificate', async () => {
 });
 
 test('Chromium loads the console, and receives a large live event over WSS', {
-  tier: 'slow',
+  list: 'test-long',
   timeout: 60_000,
 }, async (t) => {
   const browser = await openBrowser();

@@ -1,6 +1,6 @@
 // Startup and an idle server cost the same for 200 and for 2,000 users.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { populate, populationConfig, workOf, workSoFar } from '../lib/population.js';

@@ -62,7 +62,7 @@ describe('background jobs', { concurrency: false }, () => {
     await root.fail('KILL JOB FL-0123456789ab', 'SQL_EXECUTION_ERROR', /Job FL-0123456789ab not found/);
   });
 
-  test('a job reports its progress and the time of its next retry', { tier: 'slow' }, async () => {
+  test('a job reports its progress and the time of its next retry', { list: 'test-long' }, async () => {
     const directory = join(server.dir, 'away');
     mkdirSync(directory);
     await root.all(`CREATE STORAGE away TYPE filesystem NAME 'away' PATH '${directory}';

@@ -8,7 +8,7 @@ import { runJob } from '../lib/group_recovery.js';
 import { addGroup, startGroups, stopGroups } from '../lib/groups.js';
 import { eventually } from '../lib/random.js';
 import { baselineFormat, makeStorageDir, Server, serverBinary } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 import { assertRepaired, createSuspectIndexes, indexStates } from '../lib/upgrade.js';
 
 const config = { 'auth.jwt_secret': SECRET, 'logging.level': 'info' };
@@ -25,8 +25,8 @@ async function oldServer(): Promise<Server> {
 }
 
 for (const fault of [...pointsOf('format').map((point) => `${point}:1!`), 'format.migrate:1']) {
-  const tier = slowIf(fault !== 'format.migrate:1!');
-  test(`a single server completes its migration after the fault ${fault}`, { tier }, async (t) => {
+  const list = longIf(fault !== 'format.migrate:1!');
+  test(`a single server completes its migration after the fault ${fault}`, { list }, async (t) => {
     const { dir } = await oldServer();
     await assert.rejects(Server.start({ dir, config, env: { KALAMDB_FAULT: fault } }), /fault point format/);
 
@@ -40,7 +40,7 @@ for (const fault of [...pointsOf('format').map((point) => `${point}:1!`), 'forma
   });
 }
 
-test('a single server whose first start makes it a cluster is migrated', { tier: 'slow' }, async (t) => {
+test('a single server whose first start makes it a cluster is migrated', { list: 'test-long' }, async (t) => {
   const { dir } = await oldServer();
   const nodes = await startCluster({ config, each: (id) => (id === 1 ? { dir } : {}) });
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
@@ -49,7 +49,7 @@ test('a single server whose first start makes it a cluster is migrated', { tier:
   assert.match(await nodes[0].root().message('CLUSTER UPGRADE'), /already uses format 28/);
 });
 
-test('a cluster rejects older peers, and serves nothing before it is migrated', { tier: 'slow' }, async (t) => {
+test('a cluster rejects older peers, and serves nothing before it is migrated', { list: 'test-long' }, async (t) => {
   const nodes = await startCluster(old);
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
   await createSuspectIndexes(await findLeader(nodes), 0);

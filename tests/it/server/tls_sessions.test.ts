@@ -117,7 +117,7 @@ test('the metrics show the expiry of the certificate, and a rejected renewal', a
   await shows(0);
 });
 
-test('an idle subscribed connection retains no record buffers', { tier: 'long' }, async (t) => {
+test('an idle subscribed connection retains no record buffers', { list: 'qualify' }, async (t) => {
   await server.root().ok('CREATE USER TABLE messages (id INT PRIMARY KEY)');
   const url = `wss://127.0.0.1:${server.port}/v1/ws?token=${server.rootToken()}`;
   const options = { rejectUnauthorized: false, secureContext: createSecureContext({ ecdhCurve: 'X25519' }) };

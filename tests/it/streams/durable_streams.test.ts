@@ -1,4 +1,5 @@
 // Tests the KalamDB-specific behavior of /v1/streams/. streams/durable_protocol.test.ts tests the protocol itself.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
@@ -376,7 +377,7 @@ describe('streams of users and agents', () => {
   });
 });
 
-test('limits apply per user, and a stalled reader is disconnected', { tier: 'slow' }, async () => {
+test('limits apply per user, and a stalled reader is disconnected', { list: 'test-long' }, async () => {
   const server = await start({
     config: {
       'durable_streams.max_user_streams': 3,
@@ -429,7 +430,7 @@ test('limits apply per user, and a stalled reader is disconnected', { tier: 'slo
 });
 
 test('streams expire a week after their last use or an hour after their row is written', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'clock jump',
 }, async () => {
   const clock = adjustableClock();

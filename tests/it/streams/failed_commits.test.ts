@@ -92,7 +92,7 @@ for (const [event, seconds] of [
   });
 }
 
-test('the next leader publishes the expiry that a leader could not commit', { tier: 'slow' }, async (t) => {
+test('the next leader publishes the expiry that a leader could not commit', { list: 'test-long' }, async (t) => {
   const nodes = await startCluster();
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
   const first = nodes[0]!;

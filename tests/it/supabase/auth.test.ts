@@ -9,7 +9,7 @@ import { makeTempDir, Server } from '../lib/server.js';
 import { authOk } from '../lib/signup.js';
 import { connect, publishableKey, secretKey } from '../lib/supabase.js';
 import { authConfig, deployments, fails, newPassword, ok, password } from '../lib/supabase_auth.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 
 const config = { ...authConfig, 'auth.confirm_email': false };
 
@@ -24,7 +24,7 @@ async function refreshStatus(server: Server, refresh_token: string): Promise<num
 }
 
 for (const [name, start] of Object.entries(deployments)) {
-  describe(name, { tier: slowIf(name !== 'one server') }, () => {
+  describe(name, { list: longIf(name !== 'one server') }, () => {
     let nodes: Server[];
     let server: Server;
     before(async () => {
@@ -230,7 +230,7 @@ test('auth.session_days replaces the default lifetime, also for guests', async (
   assert.equal(await refreshStatus(server, late), 400);
 });
 
-test('a rate limit or a missing leader makes a refresh return 503', { tier: 'slow' }, async (t) => {
+test('a rate limit or a missing leader makes a refresh return 503', { list: 'test-long' }, async (t) => {
   const nodes = await deployments['a follower']({ ...config, 'rate_limit.max_auth_requests_per_ip_per_sec': 2 });
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
   const { refresh_token } = (await ok(connect(nodes[0]).auth.signInAnonymously())).session!;
@@ -240,7 +240,7 @@ test('a rate limit or a missing leader makes a refresh return 503', { tier: 'slo
   assert.equal(await refreshStatus(nodes[0], refresh_token), 503);
 });
 
-test('a backup restores onto a new server that has created its own auth.users', { tier: 'slow' }, async (t) => {
+test('a backup restores onto a new server that has created its own auth.users', { list: 'test-long' }, async (t) => {
   const options = { config: { ...config, 'storage.backups_path': makeTempDir() } };
   const [source, target] = [await Server.start(options), await Server.start(options)];
   t.after(() => Promise.all([source.stop(), target.stop()]));

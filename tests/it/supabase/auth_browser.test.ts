@@ -1,5 +1,5 @@
 // Tests confirmation, recovery, a magic link and a provider's login in Chromium, with PKCE and with emails sent by SMTP.
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';

@@ -20,10 +20,10 @@ import {
   site,
   withCookies,
 } from '../lib/supabase_links.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 
 for (const [name, start] of Object.entries(deployments)) {
-  describe(name, { tier: slowIf(name !== 'one server') }, () => {
+  describe(name, { list: longIf(name !== 'one server') }, () => {
     let nodes: Server[];
     let server: Server;
     let apple: FakeProvider;

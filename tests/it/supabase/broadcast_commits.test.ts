@@ -64,7 +64,7 @@ const deployments: Record<string, () => Promise<Server[]>> = {
 };
 
 for (const [name, start] of Object.entries(deployments)) {
-  test(`members receive each commit once: ${name}`, name === 'one server' ? {} : { tier: 'slow' }, async (t) => {
+  test(`members receive each commit once: ${name}`, name === 'one server' ? {} : { list: 'test-long' }, async (t) => {
     const nodes = await start();
     t.after(() => Promise.all(nodes.map((node) => node.stop())));
     const [first] = nodes;
@@ -115,7 +115,7 @@ for (const [name, start] of Object.entries(deployments)) {
   });
 }
 
-test('a failover and a broken relay each cause one error', { tier: 'slow' }, async (t) => {
+test('a failover and a broken relay each cause one error', { list: 'test-long' }, async (t) => {
   const nodes = await startCluster({ config: chatConfig, env: replaceableFaults });
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
   const leader = await findLeader(nodes);
@@ -148,7 +148,7 @@ test('a failover and a broken relay each cause one error', { tier: 'slow' }, asy
   }
 });
 
-test('a group that was cut off learns that it has missed broadcasts', { tier: 'slow' }, async (t) => {
+test('a group that was cut off learns that it has missed broadcasts', { list: 'test-long' }, async (t) => {
   const links = new Links();
   const cluster = await startGroups([1, 1], chatConfig, { env: replaceableFaults }, links);
   t.after(() => stopGroups(cluster));
@@ -177,7 +177,7 @@ test('a group that was cut off learns that it has missed broadcasts', { tier: 's
   await becomes(() => channel.errors().length, 1);
 });
 
-test("a shard's move keeps the order of its rows' broadcasts", { tier: 'slow' }, async (t) => {
+test("a shard's move keeps the order of its rows' broadcasts", { list: 'test-long' }, async (t) => {
   const cluster = await startGroups([1, 1], chatConfig, {}, new Links(20));
   t.after(() => stopGroups(cluster));
   const [[zero], [one]] = cluster.groups;

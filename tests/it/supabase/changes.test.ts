@@ -176,7 +176,7 @@ test('a new token applies without a lost or repeated change', async () => {
   socket.ws.close();
 });
 
-test("a provider's token supplies the claims until it expires", { tier: 'slow' }, async () => {
+test("a provider's token supplies the claims until it expires", { list: 'test-long' }, async () => {
   await define('teams', 'team TEXT', `team = auth.jwt() ->> 'team'`);
   const socket = await openSocket(server);
   assert.equal((await socket.subscribe(provider.token('kim', { team: 'a' }), 'teams')).status, 'ok');

@@ -261,13 +261,13 @@ test("each caller receives the changes that PostgreSQL's policies allow", async 
   await server.stop();
 });
 
-test('the matching stage may lag behind the writer', { tier: 'slow' }, async () => {
+test('the matching stage may lag behind the writer', { list: 'test-long' }, async () => {
   const server = await Server.start({ config, env: laggingMatcher });
   await compare(server, POLICIES, 80);
   await server.stop();
 });
 
-test('a follower sends them', { tier: 'slow' }, async () => {
+test('a follower sends them', { list: 'test-long' }, async () => {
   const nodes = await startCluster({ config });
   const leader = await findLeader(nodes);
   const follower = nodes.find((node) => node !== leader)!;
@@ -276,7 +276,7 @@ test('a follower sends them', { tier: 'slow' }, async () => {
   await Promise.all(nodes.map((node) => node.stop()));
 });
 
-test('each of two groups sends them, also after a shard has moved', { tier: 'slow' }, async () => {
+test('each of two groups sends them, also after a shard has moved', { list: 'test-long' }, async () => {
   const cluster = await startGroups([1, 1], config);
   const [[first], [second]] = cluster.groups;
   await compare(second, POLICIES.slice(0, 2), 60);

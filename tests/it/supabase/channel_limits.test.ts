@@ -226,7 +226,7 @@ test('slow filters end only their own channels when the copies of commits fill t
     await becomes(() => /timed out testing the policies/.test(JSON.stringify(slow.messages)), true);
   }));
 
-test('a connection without an admitted join times out', { tier: 'slow' }, () =>
+test('a connection without an admitted join times out', { list: 'test-long' }, () =>
   deploy({ 'websocket.auth_timeout_secs': 1 }, async ({ open }) => {
     const [joined, idle] = [await open(), await open()];
     await enter(joined);

@@ -13,36 +13,40 @@ type Socket = Awaited<ReturnType<typeof openSocket>>;
 const eventsOf = (socket: Socket, event: string) => socket.messages.filter((m) => m.event === event);
 
 for (const name of Object.keys(deployments)) {
-  test(`channels start when their tokens arrive: ${name}`, name === 'one server' ? {} : { tier: 'slow' }, async () => {
-    const nodes = await deployments[name]({ ...supabaseConfig, 'supabase.user_sql': true });
-    try {
-      await nodes[0].root().ok('CREATE USER TABLE notes (id INT PRIMARY KEY)');
-      await eventually(() => nodes[0].root().ok('SELECT * FROM dba.realtime_presences'));
+  test(
+    `channels start when their tokens arrive: ${name}`,
+    name === 'one server' ? {} : { list: 'test-long' },
+    async () => {
+      const nodes = await deployments[name]({ ...supabaseConfig, 'supabase.user_sql': true });
+      try {
+        await nodes[0].root().ok('CREATE USER TABLE notes (id INT PRIMARY KEY)');
+        await eventually(() => nodes[0].root().ok('SELECT * FROM dba.realtime_presences'));
 
-      // With two groups, some of these users belong to each, so their connections move with a waiting channel.
-      for (let i = 0; i < (name === 'two groups' ? 8 : 1); i++) {
-        const user = await nodes[0].createUser(`user${i}`);
-        const socket = await openSocket(nodes[0]);
-        const reply = await socket.subscribe(publishableKey, 'notes', 'first');
-        assert.deepEqual(reply.response.postgres_changes, [{ id: 1, event: '*', schema: 'public', table: 'notes' }]);
-        await socket.subscribe(undefined, 'notes', 'second');
-        const tracked = socket.send('presence', { event: 'track', payload: { at: 'home' } }, 'second');
-        await user.ok('INSERT INTO notes VALUES (1)');
+        // With two groups, some of these users belong to each, so their connections move with a waiting channel.
+        for (let i = 0; i < (name === 'two groups' ? 8 : 1); i++) {
+          const user = await nodes[0].createUser(`user${i}`);
+          const socket = await openSocket(nodes[0]);
+          const reply = await socket.subscribe(publishableKey, 'notes', 'first');
+          assert.deepEqual(reply.response.postgres_changes, [{ id: 1, event: '*', schema: 'public', table: 'notes' }]);
+          await socket.subscribe(undefined, 'notes', 'second');
+          const tracked = socket.send('presence', { event: 'track', payload: { at: 'home' } }, 'second');
+          await user.ok('INSERT INTO notes VALUES (1)');
 
-        socket.send('access_token', { access_token: user.token }, 'first');
-        socket.send('access_token', { access_token: user.token }, 'second');
-        await becomes(() => eventsOf(socket, 'system').map((m) => m.payload.status), ['ok', 'ok']);
-        assert.equal((await socket.find('ref', tracked)).status, 'ok');
-        await user.ok('INSERT INTO notes VALUES (2)');
-        await becomes(socket.ids, [2, 2]);
-        assert.equal(eventsOf(socket, 'phx_reply').length, 3);
-        assert.deepEqual(eventsOf(socket, 'phx_error'), []);
-        socket.ws.terminate();
+          socket.send('access_token', { access_token: user.token }, 'first');
+          socket.send('access_token', { access_token: user.token }, 'second');
+          await becomes(() => eventsOf(socket, 'system').map((m) => m.payload.status), ['ok', 'ok']);
+          assert.equal((await socket.find('ref', tracked)).status, 'ok');
+          await user.ok('INSERT INTO notes VALUES (2)');
+          await becomes(socket.ids, [2, 2]);
+          assert.equal(eventsOf(socket, 'phx_reply').length, 3);
+          assert.deepEqual(eventsOf(socket, 'phx_error'), []);
+          socket.ws.terminate();
+        }
+      } finally {
+        await Promise.all(nodes.map((node) => node.stop()));
       }
-    } finally {
-      await Promise.all(nodes.map((node) => node.stop()));
-    }
-  });
+    },
+  );
 }
 
 test("an early presence waits for the token's identity provider", async (t) => {

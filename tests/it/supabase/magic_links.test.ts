@@ -24,7 +24,7 @@ import {
   submit,
   withCookies,
 } from '../lib/supabase_links.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 import { type Message, Socket } from '../lib/ws.js';
 
 const authOf = (server: Server) => connect(server).auth;
@@ -108,7 +108,7 @@ async function credentials(server: Server, email: string) {
 }
 
 for (const [name, start] of Object.entries(deployments)) {
-  describe(name, { tier: slowIf(name !== 'one server') }, () => {
+  describe(name, { list: longIf(name !== 'one server') }, () => {
     let nodes: Server[];
     let server: Server;
     let tenant: Client;

@@ -19,7 +19,7 @@ import {
   openMail,
   withCookies,
 } from '../lib/supabase_links.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 
 const config = { ...linkConfig, 'supabase.numeric_codes': true, 'security.trusted_proxy_ranges': ['127.0.0.1/32'] };
 const scanner = '203.0.113.99';
@@ -44,7 +44,7 @@ async function create(server: Server, email: string, role = 'user'): Promise<str
 }
 
 for (const [name, start] of Object.entries(deployments)) {
-  describe(name, { tier: slowIf(name !== 'one server') }, () => {
+  describe(name, { list: longIf(name !== 'one server') }, () => {
     let nodes: Server[];
     let server: Server;
     before(async () => {
@@ -323,7 +323,7 @@ test("each client gets a fiftieth of the database's guesses", async (t) => {
   await ok(guessFrom('198.51.100.1', email, await request(server, email)));
 });
 
-test('the database rejects all codes at its limit, and reports that', { tier: 'slow' }, async (t) => {
+test('the database rejects all codes at its limit, and reports that', { list: 'test-long' }, async (t) => {
   const clock = adjustableClock();
   const settings = { ...config, 'supabase.numeric_code_digits': 6 };
   const server = await Server.start({ config: settings, env: clock.env });
@@ -354,7 +354,7 @@ test('the database rejects all codes at its limit, and reports that', { tier: 's
   await ok(guess(server, email, await request(server, email)));
 });
 
-test('codes and guesses survive a failover', { tier: 'slow' }, async (t) => {
+test('codes and guesses survive a failover', { list: 'test-long' }, async (t) => {
   const nodes = await startCluster({ config });
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   const leader = await findLeader(nodes);

@@ -8,7 +8,7 @@ import { authFails, bearer, callAuth, lastToken, mailsTo } from '../lib/signup.j
 import { connect, publishableKey } from '../lib/supabase.js';
 import { deployments, fails, lastLink, newPassword, ok, password } from '../lib/supabase_auth.js';
 import { codeOf, config, fragment, open, openMail, withCookies } from '../lib/supabase_links.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 
 const proxy = { 'security.trusted_proxy_ranges': ['127.0.0.1/32'] };
 const scanner = '203.0.113.9';
@@ -22,7 +22,7 @@ const assertEnded = async (server: Server, link: URL) =>
   assert.equal(fragment(await open(server, link)).error_code, 'otp_expired');
 
 for (const [name, start] of Object.entries(deployments)) {
-  describe(name, { tier: slowIf(name !== 'one server') }, () => {
+  describe(name, { list: longIf(name !== 'one server') }, () => {
     let nodes: Server[];
     let server: Server;
     let origin: Server; // Another group's copy of an account can lag after a link has been opened.

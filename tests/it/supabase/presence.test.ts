@@ -46,7 +46,7 @@ async function deploy(name: string, body: (clients: SupabaseClient[], nodes: Ser
 for (const name of Object.keys(deployments)) {
   test(
     `broadcasts and presences reach the channels of their topic: ${name}`,
-    name === 'one server' ? {} : { tier: 'slow' },
+    name === 'one server' ? {} : { list: 'test-long' },
     () =>
       deploy(name, async (clients, [node]) => {
         const ada = await enter(clients[0], { broadcast: { ack: true }, presence: { key: 'ada' } });
@@ -115,7 +115,7 @@ test('private, binary, oversized and unauthorized messages are rejected', () =>
     await becomes(() => ada.received, ['x'.repeat(61_000)]);
   }));
 
-test('a presence expires only if its node fails', { tier: 'long' }, () =>
+test('a presence expires only if its node fails', { list: 'qualify' }, () =>
   deploy('a follower', async (clients, nodes) => {
     const ada = await enter(clients[0], { presence: { key: 'ada' } });
     const ben = await enter(clients[1], { presence: { key: 'ben' } });

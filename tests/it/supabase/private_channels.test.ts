@@ -199,7 +199,7 @@ test('messages and other members cost no query', async () => {
   assert.equal(await runs(), before);
 });
 
-test('a policy that reads the clock is tested again before a message', { tier: 'slow' }, async () => {
+test('a policy that reads the clock is tested again before a message', { list: 'test-long' }, async () => {
   await root.ok('CREATE TABLE passes (room TEXT, until TIMESTAMPTZ)');
   await root.ok('CREATE POLICY everyone ON passes FOR SELECT USING (true)');
   await withPolicies(['USING (EXISTS (SELECT FROM passes WHERE room = topic AND until > now()))'], async () => {
@@ -315,7 +315,9 @@ test('an untrusted sender is limited before the commit', async () => {
   assert.deepEqual(channel.errors(), []);
 });
 
-test('a slow client gets one error after a flood, and the messages of others meanwhile', { tier: 'slow' }, async () => {
+test('a slow client gets one error after a flood, and the messages of others meanwhile', {
+  list: 'test-long',
+}, async () => {
   const room = newRoom();
   const [ada, eve] = [await createMember(server, room), await createMember(server, room)];
   const [slow, fast] = [await enter(server, ada, room), await enter(server, ada, room)];
@@ -342,7 +344,7 @@ test('the bursts of several users reach a client that reads', async () => {
 });
 
 test('a trusted sender waits for the server, and a client that reads receives everything', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const room = newRoom();
   const channel = await enter(server, await createMember(server, room), room);
@@ -360,7 +362,7 @@ test('a trusted sender waits for the server, and a client that reads receives ev
   await becomes(channel.errors, ['the client has missed broadcasts']);
 });
 
-test("a flood in a large room costs only its sender's messages", { tier: 'slow' }, async () => {
+test("a flood in a large room costs only its sender's messages", { list: 'test-long' }, async () => {
   const room = newRoom();
   const [ada, eve] = [await createMember(server, room), await createMember(server, room)];
   const channels = await Promise.all(Array.from({ length: 80 }, () => enter(server, ada, room)));

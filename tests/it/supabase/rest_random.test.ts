@@ -254,7 +254,7 @@ test('random requests have the results of PostgreSQL', async () => {
   await server.stop();
 });
 
-test('a follower serves them', { tier: 'slow' }, async () => {
+test('a follower serves them', { list: 'test-long' }, async () => {
   const nodes = await startCluster({ config });
   const leader = await findLeader(nodes);
   const follower = nodes.find((node) => node !== leader)!;
@@ -263,7 +263,7 @@ test('a follower serves them', { tier: 'slow' }, async () => {
   await Promise.all(nodes.map((node) => node.stop()));
 });
 
-test('each of two groups serves them', { tier: 'slow' }, async () => {
+test('each of two groups serves them', { list: 'test-long' }, async () => {
   const cluster = await startGroups([1, 1], config);
   const [[first], [second]] = cluster.groups;
   await compare(second, 150);

@@ -335,7 +335,7 @@ test('a dump loads into a new server that has created the tables', { singleGroup
   await target.stop();
 });
 
-test('an upload of 300 MB needs at most 64 MB of memory', { tier: 'slow' }, async (t) => {
+test('an upload of 300 MB needs at most 64 MB of memory', { list: 'test-long' }, async (t) => {
   const peakMb = () => Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
   writeFileSync(`/proc/${server.pid}/clear_refs`, '5'); // resets the peak
   const start = peakMb();

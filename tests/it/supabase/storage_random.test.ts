@@ -161,14 +161,14 @@ test('random requests have the results of PostgreSQL', async () => {
   await server.stop();
 });
 
-test('a follower serves them', { tier: 'slow' }, async () => {
+test('a follower serves them', { list: 'test-long' }, async () => {
   const nodes = await startCluster({ config });
   const leader = await findLeader(nodes);
   await compare(nodes.find((node) => node !== leader)!, 300);
   await Promise.all(nodes.map((node) => node.stop()));
 });
 
-test('a second group serves them', { tier: 'slow' }, async () => {
+test('a second group serves them', { list: 'test-long' }, async () => {
   const cluster = await startGroups([1, 1], config);
   const [[first], [second]] = cluster.groups;
   await compare(second, 300, async () => {

@@ -7,6 +7,7 @@
 // - a message whose reply is written in the transaction that acknowledges it gets exactly one reply.
 //
 // Options: { singleGroup: 'topic order' }
+// Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';

@@ -176,7 +176,7 @@ test('after a restart, UPTO does not cover a later batch that has the same messa
 
 test('a batch stays uncertain after the visibility timeout, and UPTO then gets single messages', {
   singleGroup: 'topic order',
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   await root.all(`CREATE USER TABLE f.late_rows (id INT PRIMARY KEY, body TEXT);
     CREATE TOPIC f.late WITH (fair = true, visibility_timeout_seconds = 1);

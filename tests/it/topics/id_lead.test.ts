@@ -83,7 +83,7 @@ test('row history follows the clock after a restart with ids that are ahead', as
 
 for (const durability of ['sync', 'async']) {
   const event = durability === 'sync' ? 'a start from a copy' : 'a crash with "async"';
-  test(`${event} invalidates the cursors that follow a lost large commit`, { tier: 'slow' }, async (t) => {
+  test(`${event} invalidates the cursors that follow a lost large commit`, { list: 'test-long' }, async (t) => {
     const server = await start(t, durability);
     const revert = await save(server, durability === 'sync');
     await commitLarge(server);
@@ -105,7 +105,7 @@ for (const durability of ['sync', 'async']) {
   });
 }
 
-test('a large commit puts the ids at most 10 seconds ahead', { tier: 'slow' }, async (t) => {
+test('a large commit puts the ids at most 10 seconds ahead', { list: 'test-long' }, async (t) => {
   const lead = await commitLarge(await start(t), 250_000);
   assert.ok(lead <= 10_000, `${lead} ms`);
 });

@@ -11,7 +11,7 @@ import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob } from '../lib/cold.js';
 import { assertExactlyOnce, MockKafka } from '../lib/kafka.js';
 import { makeTempDir, Server } from '../lib/server.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { soon, untilConnector } from '../lib/webhooks.js';
 
@@ -106,8 +106,8 @@ describe('Kafka', { concurrency: true }, () => {
   const fixture = (name: string) => readFileSync(join(import.meta.dirname, 'debezium', name));
   const recording = JSON.parse(String(gunzipSync(fixture('recording.json.gz'))));
   for (const { options, messages } of recording.runs) {
-    const tier = slowIf(/nanoseconds|isostring/.test(options));
-    test(`recorded Debezium messages reproduce PostgreSQL's rows: ${options}`, { tier }, async (t) => {
+    const list = longIf(/nanoseconds|isostring/.test(options));
+    test(`recorded Debezium messages reproduce PostgreSQL's rows: ${options}`, { list }, async (t) => {
       const definitions = String(fixture('source.sql'))
         .match(/^CREATE [^;]+/gm)!
         .join(';');
@@ -294,7 +294,9 @@ describe('Kafka', { concurrency: true }, () => {
     assert.equal(await ids(), '2,4');
   });
 
-  test('the parts of a key change are applied or rejected together across partitions', { tier: 'slow' }, async (t) => {
+  test('the parts of a key change are applied or rejected together across partitions', {
+    list: 'test-long',
+  }, async (t) => {
     const { kafka, root, create, until, skipKeyChanges } = await setUp(t, keyTable, 2);
     await create('FROM KAFKA TO TABLE k.t', `format = 'debezium', dead_letter = 'k.dead'`);
 
@@ -313,7 +315,7 @@ describe('Kafka', { concurrency: true }, () => {
     assert.equal((await root.rows('SELECT id FROM k.t ORDER BY id')).join(), '1,3,12');
   });
 
-  test('70,000 failing keys do not stop a later one, and none of them is lost', { tier: 'long' }, async (t) => {
+  test('70,000 failing keys do not stop a later one, and none of them is lost', { list: 'qualify' }, async (t) => {
     const { root, create, until } = await setUp(t, 'CREATE SHARED TABLE k.t (id INT PRIMARY KEY, body TEXT)');
     await create('FROM TABLE k.t TO KAFKA', `config = '{"message.max.bytes": 1000}'`);
     for (let held = 10_000; held <= 70_000; held += 10_000) {
@@ -327,7 +329,7 @@ describe('Kafka', { concurrency: true }, () => {
   });
 
   test('rejected batches are sent again in order, and only a message that is too large is given up', {
-    tier: 'slow',
+    list: 'test-long',
   }, async (t) => {
     const { kafka, root, create, until, deadLetters } = await setUp(t, 'CREATE TOPIC k.events');
     await kafka.call('push_request_errors', PRODUCE, 2, MESSAGE_TOO_LARGE, TOPIC_AUTHORIZATION_FAILED);
@@ -354,7 +356,7 @@ describe('Kafka', { concurrency: true }, () => {
     await until({ done: 3, held: 0, lag: 0 });
   });
 
-  test('an unreachable broker is reported, and both directions recover', { tier: 'slow' }, async (t) => {
+  test('an unreachable broker is reported, and both directions recover', { list: 'test-long' }, async (t) => {
     const { kafka, root, create, until } = await setUp(t, 'CREATE TOPIC k.events');
     await create('FROM TOPIC k.events TO KAFKA');
     await create('FROM KAFKA TO TOPIC k.dead', '', 'back');
@@ -530,7 +532,7 @@ describe('Kafka', { concurrency: true }, () => {
     await root.ok("CREATE CONNECTOR k.hook FROM TOPIC k.dead TO WEBHOOK 'https://a.invalid'");
   });
 
-  test('messages are applied exactly once across crashes', { tier: 'slow' }, async (t) => {
+  test('messages are applied exactly once across crashes', { list: 'test-long' }, async (t) => {
     const { kafka, server } = await setUp(t, '');
     const crash = () => server.kill().then(() => server.start());
     await kafka.call('topic_create', 'once', 4, 1);
@@ -538,7 +540,7 @@ describe('Kafka', { concurrency: true }, () => {
   });
 
   test('messages are applied exactly once after the leader steps down, and after it is killed', {
-    tier: 'slow',
+    list: 'test-long',
   }, async (t) => {
     const [kafka, nodes] = await Promise.all([MockKafka.start(), startCluster()]);
     t.after(() => Promise.all(nodes.filter((n) => n.alive()).map((n) => n.stop())).finally(() => kafka.stop()));

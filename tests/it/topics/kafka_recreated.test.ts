@@ -9,7 +9,7 @@ import { pipeline } from 'node:stream';
 import type { TestContext } from 'node:test';
 import { hasTopicIds, MockKafka } from '../lib/kafka.js';
 import { Server } from '../lib/server.js';
-import { describe, slowIf, test } from '../lib/test.js';
+import { describe, longIf, test } from '../lib/test.js';
 import { untilConnector } from '../lib/webhooks.js';
 
 const RECREATED = { state: 'failed', last_error: /topic was recreated.*RESUME.*SKIP/ };
@@ -46,8 +46,8 @@ function send(kafka: MockKafka, partition: number, ...numbers: number[]): Promis
 
 describe('a recreated Kafka topic', { concurrency: true }, () => {
   for (const [length, numbers] of Object.entries({ shorter: [11], 'as long': [11, 12], longer: [11, 12, 13] })) {
-    const tier = slowIf(length !== 'longer');
-    test(`stops the connector if it is ${length}, and SKIP reads all partitions again`, { tier }, async (t) => {
+    const list = longIf(length !== 'longer');
+    test(`stops the connector if it is ${length}, and SKIP reads all partitions again`, { list }, async (t) => {
       const { old, recreated, root, create, use, until, numbers: stored } = await setUp(t);
       await Promise.all([send(old, 1, 1), send(recreated, 0, ...numbers), send(recreated, 1, 21, 22)]);
       await create("dead_letter = 'k.dead'");
@@ -77,7 +77,7 @@ describe('a recreated Kafka topic', { concurrency: true }, () => {
     assert.equal(await numbers(), '2');
   });
 
-  test('stops a connector that reconnects by itself', { tier: 'slow' }, async (t) => {
+  test('stops a connector that reconnects by itself', { list: 'test-long' }, async (t) => {
     const { old, recreated, create, until, numbers } = await setUp(t);
     await Promise.all([send(old, 0, 1, 2), send(recreated, 0, 11, 12, 13)]);
     await create("start = 'earliest'");
@@ -117,7 +117,7 @@ describe('a recreated Kafka topic', { concurrency: true }, () => {
     });
   }
 
-  test('stops the connector if the checked offset has expired in the new topic', { tier: 'slow' }, async (t) => {
+  test('stops the connector if the checked offset has expired in the new topic', { list: 'test-long' }, async (t) => {
     const { old, recreated, create, use, until } = await setUp(t);
     await Promise.all([
       send(old, 1, 1),

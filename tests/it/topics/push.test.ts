@@ -1,5 +1,6 @@
 // Tests topic consumers on a WebSocket. Messages are pushed up to a credit limit, and a worker that disconnects
 // releases its messages.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';

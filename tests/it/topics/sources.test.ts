@@ -101,7 +101,7 @@ test('each kind of statement publishes its changes', async () => {
   await assertPublishes('DELETE FROM s.own WHERE id > 2', 'delete own 4 7', 'delete own 3 5');
 });
 
-test('large statements publish every row', { tier: 'slow' }, async () => {
+test('large statements publish every row', { list: 'test-long' }, async () => {
   const rows = series(1000, 10_000);
   await assertPublishes(
     `INSERT INTO s.own VALUES ${rows.map((id) => `(${id}, 0)`).join(', ')}`,
@@ -141,7 +141,7 @@ test("erasing a user removes the user's messages", async () => {
 });
 
 test('a restored table remains a source of the topics of the table that it replaces', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const run = async (sql: string) => {
     const job = await awaitJob(root, /Job ID: (.*)$/.exec(await root.message(sql))![1]!);

@@ -1,7 +1,7 @@
 // Tests the disk and memory usage of topics. CLEAR, DROP and retention must release disk space, and memory must stay
 // flat while writers and consumers run. The memory test is slow, so only `make test-long` runs it.
 //
-// Options: { tier: 'slow', singleGroup: 'server internals' }
+// Options: { list: 'test-long', singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { lstatSync, readFileSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -67,7 +67,7 @@ test('CLEAR, retention and DROP release disk space', async () => {
 });
 
 test(`memory stays flat under ${seconds} seconds of load`, {
-  tier: 'long',
+  list: 'qualify',
   timeout: seconds * 2000 + 60_000,
 }, async () => {
   await root.all(`CREATE TOPIC s.load PARTITIONS 4 WITH (retention_bytes = ${16 * MB});

@@ -298,7 +298,7 @@ test('retries of shared messages that hang leave slots for the other keys', asyn
   assert.equal(receiver.requests.length, 17);
 });
 
-test('a backlog of SHARED rows that hang delays later rows by one timeout', { tier: 'slow' }, async (t) => {
+test('a backlog of SHARED rows that hang delays later rows by one timeout', { list: 'test-long' }, async (t) => {
   const { receiver } = await setUp(t, "timeout_seconds = 1, retry_seconds = '1,1,1,1'");
   receiver.respond = ({ data }) => (Number(data.row.id) > 1000 ? 200 : undefined);
   await root.all(`CREATE SHARED TABLE w.s (id INT PRIMARY KEY, n INT);
@@ -333,7 +333,7 @@ test("a user's large requests that hang leave capacity for other users", async (
   await untilHook({ done: 1, lag: 4 });
 });
 
-test('an erasure affects held messages only if it removes one', { tier: 'slow' }, async (t) => {
+test('an erasure affects held messages only if it removes one', { list: 'test-long' }, async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = ''");
   receiver.respond = ({ data }) => (data.row ? 500 : 200);
   await root.ok(
@@ -380,7 +380,7 @@ test('gateway errors for five keys make the whole connector back off', async (t)
   assert.ok(times[5]! - times[0]! >= 240);
 });
 
-test('gateway errors for many keys do not hide a later message', { tier: 'slow' }, async (t) => {
+test('gateway errors for many keys do not hide a later message', { list: 'test-long' }, async (t) => {
   const { receiver } = await setUp(t);
   receiver.respond = ({ data }) => (data.key === 'good' ? 200 : 502);
   const keys = [...Array(200).keys(), 'good'];
@@ -388,7 +388,7 @@ test('gateway errors for many keys do not hide a later message', { tier: 'slow' 
   await untilHook({ done: 1, lag: 200 });
 });
 
-test('a failing message does not stop 100,000 later ones', { tier: 'long' }, async (t) => {
+test('a failing message does not stop 100,000 later ones', { list: 'qualify' }, async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = '3600'");
   receiver.respond = ({ data }) => (data.row.n === 0 ? 500 : 200);
   await root.ok('INSERT INTO w.t VALUES (0, 0)');
@@ -398,7 +398,7 @@ test('a failing message does not stop 100,000 later ones', { tier: 'long' }, asy
   }
 });
 
-test('70,000 failing SHARED rows do not stop a later one, and none of them is lost', { tier: 'long' }, async (t) => {
+test('70,000 failing SHARED rows do not stop a later one, and none of them is lost', { list: 'qualify' }, async (t) => {
   const { receiver } = await setUp(t, `retry_seconds = '${Array(10).fill(30)}'`);
   receiver.respond = ({ data }) => (data.row.n === 0 ? 500 : 200);
   await root.all(`CREATE SHARED TABLE w.s (id INT PRIMARY KEY, n INT);

@@ -1,7 +1,8 @@
 // Tests many concurrent clients: only one insert of a key succeeds, no update is lost, statements are atomic, and
 // schema changes are safe during reads, writes and subscriptions.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from '../lib/http.js';

@@ -1,4 +1,5 @@
 // Tests that concurrent function calls and DO blocks neither fail nor lose updates, however they reach the server.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { after, before, beforeEach, test } from 'node:test';

@@ -3,12 +3,13 @@
 // match the acknowledged writes. Runs with one and three writer threads, and with and without row caches.
 //
 // Options: { singleGroup: 'wide transaction' }
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { scaled, seeded } from '../lib/random.js';
 import { Server, type Config } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 
 const random = seeded('concurrent DML');
 const keys = 24;
@@ -35,7 +36,7 @@ const setups: [string, Config][] = [
 
 for (const [name, config] of setups) {
   test(name, {
-    tier: slowIf(!name.endsWith('three writers')),
+    list: longIf(!name.endsWith('three writers')),
     timeout: 120_000,
   }, async () => {
     const server = await Server.start({ config });

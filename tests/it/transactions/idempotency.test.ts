@@ -1,5 +1,6 @@
 // Tests that a request with an Idempotency-Key runs only once. A retry gets the original response, even if both
 // requests run concurrently or the server was killed in between.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -149,7 +149,7 @@ for (const isEncrypted of [false, true]) {
   });
 }
 
-test('a record from before sharding survives a move of its user, and is erased', { tier: 'slow' }, async (t) => {
+test('a record from before sharding survives a move of its user, and is erased', { list: 'test-long' }, async (t) => {
   const cluster: Sharded = { groups: [], config: { 'auth.jwt_secret': SECRET, 'storage.local_url': makeStorageDir() } };
   t.after(() => stopGroups(cluster));
   const [first] = await addGroup(cluster);

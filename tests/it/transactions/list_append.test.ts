@@ -2,6 +2,7 @@
 // of PostgreSQL validate the checker. cluster/faults runs the same workload during kills and network partitions.
 //
 // Options: { singleGroup: 'routing' }
+// Also in test-long: checkers
 import assert from 'node:assert/strict';
 import { startOneOrThree } from '../lib/cluster.js';
 import { flush } from '../lib/cold.js';
@@ -51,7 +52,7 @@ test('the checker detects stale reads, and lost, aborted and repeated writes', (
   assert.equal(check('committed', [1, 1], [1, 1]), 'duplicate or unknown element');
 });
 
-test("the checker finds the anomalies of PostgreSQL's isolation levels", { tier: 'slow' }, async (t) => {
+test("the checker finds the anomalies of PostgreSQL's isolation levels", { list: 'test-long' }, async (t) => {
   const postgres = await Postgres.start(['deadlock_timeout=10']);
   t.after(() => postgres.stop());
   const names = async (level: string) => Object.keys(await run([postgres.socket], level, 1200));

@@ -24,7 +24,7 @@ const rows = 12_000; // enough rows for the commit to ingest them as SST files
 const fill = (table: string, from: number) =>
   `INSERT INTO w.${table} SELECT i, 0 FROM generate_series(${from}, ${from + rows - 1}) AS g(i)`;
 
-test('concurrent writers and subscribers lose no change during a long write', { tier: 'slow' }, async () => {
+test('concurrent writers and subscribers lose no change during a long write', { list: 'test-long' }, async () => {
   const root = server.root();
   await root.message("CREATE TABLE w.t (id BIGINT PRIMARY KEY, v INT) WITH (TYPE = 'USER')");
   const early = new Copy(root, 'early', 'SELECT * FROM w.t', 'pk');
@@ -108,7 +108,7 @@ test('a long write is atomic across a concurrent schema change and across a cras
 });
 
 test('a large transaction becomes visible atomically to key lookups and scans', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'wide transaction',
 }, async () => {
   const root = server.root();
@@ -202,7 +202,7 @@ test('a slow filter of a DELETE from a STREAM table sees only the rows that the 
 });
 
 test('a write in progress for an erased user does not reach a new user with the same name', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'timing',
 }, async () => {
   const root = server.root();
@@ -290,7 +290,7 @@ test('a transaction that spans several writer threads waits for a long write to 
 });
 
 test('a statement that keeps conflicting blocks others no longer than the transaction timeout', {
-  tier: 'slow',
+  list: 'test-long',
 }, async () => {
   const own = await Server.start({ config: { 'execution.transaction_timeout_ms': 50 } });
   const root = own.root();
@@ -315,7 +315,7 @@ test('a statement that keeps conflicting blocks others no longer than the transa
   await own.stop();
 });
 
-test('a user with read-only access to a table never blocks its writers', { tier: 'slow' }, async () => {
+test('a user with read-only access to a table never blocks its writers', { list: 'test-long' }, async () => {
   const root = server.root();
   await root.all(`CREATE TABLE w.news (id BIGINT PRIMARY KEY, n BIGINT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
     CREATE TABLE w.notes (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER'); INSERT INTO w.news VALUES (1, 0)`);

@@ -62,7 +62,7 @@ test('after a trigger has locked a row, it reads what earlier holders committed'
   [slow, fast].forEach((wire) => wire.close());
 });
 
-test('nested statements do not multiply the memory of a large transaction', { tier: 'slow' }, async () => {
+test('nested statements do not multiply the memory of a large transaction', { list: 'test-long' }, async () => {
   await root.all(`CREATE USER TABLE heap (s TEXT); CREATE USER TABLE one (n INT);
     CREATE FUNCTION descend(x INT) RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
       IF x = 0 THEN RETURN 0; END IF; RETURN (SELECT descend(x - 1) FROM one); END $$`);

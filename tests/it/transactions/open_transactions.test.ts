@@ -2,6 +2,7 @@
 // is lost.
 //
 // Runs alone: it compares durations.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';

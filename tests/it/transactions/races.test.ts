@@ -3,6 +3,7 @@
 // On a cluster, the statements go to a follower and to the leader, which then fails during further rounds.
 //
 // Options: { singleGroup: 'routing' }
+// Also in test-long: checkers
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from '../lib/cold.js';

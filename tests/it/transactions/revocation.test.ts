@@ -116,17 +116,17 @@ async function receivedAfter(change: Change, send: Send, [, point, sql]: Stateme
   return received;
 }
 
-/** Crosses a statement with the revocations. Only the one at index `sample` has no tier. */
+/** Crosses a statement with the revocations. Only the one at index `sample` is in `make test`. */
 function testStatement(protocol: string, send: Send, statement: Statement, sample?: number): void {
   const name = `${statement[0]}, ${protocol}`;
   for (const [i, [revocation, revoke]] of Object.entries(revocations).entries()) {
-    test(`${name}, ${revocation}`, { tier: i === sample ? undefined : 'slow', pausesMoves: true }, async () => {
+    test(`${name}, ${revocation}`, { list: i === sample ? undefined : 'test-long', pausesMoves: true }, async () => {
       assert.doesNotMatch(await receivedAfter(revoke, send, statement), /SECRET/);
     });
   }
 
   // This also proves that the statement would reveal the secret.
-  test(`${name}, a new display name`, { tier: sample === 0 ? undefined : 'slow', pausesMoves: true }, async () => {
+  test(`${name}, a new display name`, { list: sample === 0 ? undefined : 'test-long', pausesMoves: true }, async () => {
     assert.match(await receivedAfter(rename, send, statement), /SECRET/);
   });
 }
@@ -223,7 +223,7 @@ describe('a revocation', () => {
   testCommits();
 });
 
-describe('a revocation in a cluster', { tier: 'slow' }, () => {
+describe('a revocation in a cluster', { list: 'test-long' }, () => {
   let nodes: Server[];
   before(async () => {
     nodes = await startCluster({ config, env: replaceableFaults });

@@ -1,4 +1,5 @@
 // Tests row locks: which statements wait for each other, SKIP LOCKED, and contended workloads that must not fail.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, afterEach, before, beforeEach } from 'node:test';
 import { flush } from '../lib/cold.js';
@@ -423,7 +424,7 @@ test('DO NOTHING waits for a pending deletion, and keeps no lock', async () => {
   await b.rows('SET lock_timeout = 1; DELETE FROM jobs WHERE id = 2');
 });
 
-describe('with 12 connections at READ COMMITTED, no transaction fails', { tier: 'slow' }, () => {
+describe('with 12 connections at READ COMMITTED, no transaction fails', { list: 'test-long' }, () => {
   const CLIENTS = 12,
     ROUNDS = scaled(25);
   async function concurrently(work: (wire: Wire, client: number, round: number) => Promise<unknown>): Promise<void> {
@@ -461,7 +462,7 @@ describe('with 12 connections at READ COMMITTED, no transaction fails', { tier: 
     ]);
   });
 
-  test('while one statement updates all rows that they lock', { tier: 'slow' }, async () => {
+  test('while one statement updates all rows that they lock', { list: 'test-long' }, async () => {
     await a.rows("INSERT INTO jobs SELECT g, 'new', NULL, 0 FROM generate_series(6, 3000) g");
     await concurrently(async (wire, client, round) => {
       if (client === 0) return round < 3 && wire.rows('UPDATE jobs SET n = n + 1');

@@ -1,7 +1,8 @@
 // Runs schedules for the anomalies that Kleppmann's Hermitage lists, and random serializable schedules with savepoints
 // and failing statements (see lib/schedules.ts). On a cluster, the leader fails during some of the random schedules.
 //
-// Options: { tier: 'slow', singleGroup: 'routing' }
+// Options: { list: 'test-long', singleGroup: 'routing' }
+// Also in test-long: checkers
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Deployment, isCluster } from '../lib/deployment.js';

@@ -1,6 +1,6 @@
 // Tests the statements that start on an event loop or a writer thread, and move to the query pool if they are costly.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before, beforeEach } from 'node:test';
 import { flush } from '../lib/cold.js';

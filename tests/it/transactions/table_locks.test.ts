@@ -1,4 +1,5 @@
 // Tests table locks, and the concurrent changes that must not fail an open transaction.
+// Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, afterEach, before, beforeEach } from 'node:test';
 import { flush } from '../lib/cold.js';

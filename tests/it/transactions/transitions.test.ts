@@ -377,7 +377,7 @@ function isPossible(statement: Statement, step: Step, action: Action): boolean {
   return !(statement.outlivesConnection && action.outcomes.includes(CLOSED));
 }
 
-/** Declares the cells of an action. Besides SAMPLE, the tier `slow` has one cell for each step. */
+/** Declares the cells of an action. Besides SAMPLE, `make test-long` has one cell for each step. */
 function testCells(actionName: string, action: Action, offset: number): void {
   for (const [s, [stepName, step]] of Object.entries(steps).entries()) {
     const variants = Object.entries(statements)
@@ -385,9 +385,9 @@ function testCells(actionName: string, action: Action, offset: number): void {
       .flatMap((statement) => (['row', 'table'] as const).map((lock) => [lock, ...statement] as const));
     for (const [v, [lock, statementName, statement]] of variants.entries()) {
       const name = `${statementName}, ${lock} lock, ${stepName}, ${actionName}`;
-      const tier = v === (3 * offset + 2 * s) % variants.length ? 'slow' : 'long';
+      const list = v === (3 * offset + 2 * s) % variants.length ? 'test-long' : 'qualify';
       const options = { pausesMoves: true, timeout: 2 * PATIENCE_MS };
-      test(name, { ...options, tier: SAMPLE.includes(name) ? undefined : tier }, async (t) => {
+      test(name, { ...options, list: SAMPLE.includes(name) ? undefined : list }, async (t) => {
         const cell = new Cell(lock, statement);
         t.after(() => armRunning(nodes, []).finally(() => cell.close()));
         await cross(cell, step, action);
@@ -477,7 +477,7 @@ describe('a lock wait', () => {
   testTransactions();
 });
 
-describe('a lock wait on two groups', { tier: 'slow', singleGroup: 'server internals' }, () => {
+describe('a lock wait on two groups', { list: 'test-long', singleGroup: 'server internals' }, () => {
   before(async () => {
     const cluster = await startEightShards(config, replaceableFaults);
     await addGroup(cluster, 1, { env: replaceableFaults });

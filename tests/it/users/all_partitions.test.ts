@@ -61,7 +61,7 @@ describe('jobs over all partitions', { concurrency: true, timeout: 120_000 }, ()
     await assert.rejects(root.all('SET statement_timeout = 1; CREATE UNIQUE INDEX ON big (v)'));
   });
 
-  test('IF NOT EXISTS does not report a unique index whose build will fail', { tier: 'slow' }, async (t) => {
+  test('IF NOT EXISTS does not report a unique index whose build will fail', { list: 'test-long' }, async (t) => {
     const { root } = await start(t);
     await root.all('INSERT INTO m SELECT i, i % 49999 FROM generate_series(1, 50000) g(i)');
     const create = () => assert.rejects(root.ok('CREATE UNIQUE INDEX IF NOT EXISTS q ON m (v)'), /unique/i);
@@ -69,7 +69,7 @@ describe('jobs over all partitions', { concurrency: true, timeout: 120_000 }, ()
   });
 
   for (const fault of ['walk.commit:5!', 'walk.finish:1!']) {
-    test(`resume after a crash at ${fault}`, { tier: 'slow' }, async (t) => {
+    test(`resume after a crash at ${fault}`, { list: 'test-long' }, async (t) => {
       const { root, restart, crash, untilCleaned } = await start(t);
       const query = 'SELECT id FROM m WHERE v = 2';
       await crash(fault, 'CREATE INDEX by_v ON m (v)');

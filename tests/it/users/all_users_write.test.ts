@@ -6,7 +6,7 @@ import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { slowIf, test } from '../lib/test.js';
+import { longIf, test } from '../lib/test.js';
 import { bind, execute, parse, sync, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -234,7 +234,7 @@ test('a service account needs the permission, and is limited by its pattern, its
 });
 
 test('a migration in a transaction keeps the rows of every account, or fails', {
-  tier: 'slow',
+  list: 'test-long',
   singleGroup: 'wide transaction',
 }, async () => {
   const dba = await server.createUser('admin', 'dba');
@@ -351,7 +351,7 @@ test('KILL JOB stops a job, but a statement timeout only ends the wait', {
 
 for (const end of ['kill', 'stop'] as const) {
   test(`a fill blocks DDL, and resumes after a ${end} of the server without repeating a user`, {
-    tier: slowIf(end === 'stop'),
+    list: longIf(end === 'stop'),
     singleGroup: 'wide transaction',
   }, async () => {
     const t = await notes(users),
@@ -389,7 +389,7 @@ for (const end of ['kill', 'stop'] as const) {
   });
 }
 
-test('a job that a follower has forwarded resumes on a new leader', { tier: 'slow' }, async (context) => {
+test('a job that a follower has forwarded resumes on a new leader', { list: 'test-long' }, async (context) => {
   await server.stop();
   const nodes = await startCluster();
   await useServer(await findLeader(nodes));

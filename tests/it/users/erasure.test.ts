@@ -232,7 +232,7 @@ describe('erasure in a non-default storage', { singleGroup: 'server internals', 
 
 describe('erasure with an unreachable storage', {
   singleGroup: 'exact output',
-  tier: 'slow',
+  list: 'test-long',
   concurrency: false,
 }, () => {
   let server: Server;
@@ -375,7 +375,7 @@ describe('a server that is killed during an erasure', { concurrency: false }, ()
   });
 });
 
-describe('a burst of erasures', { tier: 'slow', concurrency: true, timeout: 120_000 }, () => {
+describe('a burst of erasures', { list: 'test-long', concurrency: true, timeout: 120_000 }, () => {
   // The first fault would stop the server in a second pass.
   for (const fault of ['erasure.pass:2!', 'erasure.pass:1!', 'erasure.scrub:1!', 'erasure.finish:1!']) {
     const crashes = fault.endsWith(':1!');

@@ -135,7 +135,7 @@ test('no copy of an erased row remains', async (t) => {
 });
 
 test("an erasure keeps SHARED files in a directory that has the user's name", {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
@@ -149,7 +149,7 @@ test("an erasure keeps SHARED files in a directory that has the user's name", {
   assert.equal(filesBelow(dir).filter((path) => path.endsWith('.parquet')).length, 1);
 });
 
-test('a trigger that never ends fails only the erasure of its user', { tier: 'slow' }, async (t) => {
+test('a trigger that never ends fails only the erasure of its user', { list: 'test-long' }, async (t) => {
   const server = await Server.start({ config: { 'execution.statement_timeout_ms': 1000 } });
   t.after(() => server.stop());
   const root = server.root();
@@ -191,7 +191,7 @@ test('an erasure deletes replaced files, and those that its triggers copy', asyn
 });
 
 test('an erasure deletes the files of dropped columns, and the vectors of expired rows', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const clock = adjustableClock();
   const server = await Server.start({ env: clock.env });
@@ -215,7 +215,7 @@ test('an erasure deletes the files of dropped columns, and the vectors of expire
 });
 
 test('an erasure stays incomplete while messages of a dropped table remain', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
@@ -238,7 +238,7 @@ test('an erasure stays incomplete while messages of a dropped table remain', {
 });
 
 for (const point of ['erasure.rows', 'erasure.copies', 'compact.marks', 'erasure.scrub', 'erasure.finish']) {
-  test(`no copy remains after a crash at ${point}`, { tier: 'slow' }, async (t) => {
+  test(`no copy remains after a crash at ${point}`, { list: 'test-long' }, async (t) => {
     const env = { KALAMDB_FAULT: `${point}:1!` };
     const server = await Server.start({ env });
     t.after(() => server.stop());
@@ -252,7 +252,7 @@ for (const point of ['erasure.rows', 'erasure.copies', 'compact.marks', 'erasure
   });
 }
 
-test('no copy remains on any node of two groups', { tier: 'slow' }, async (t) => {
+test('no copy remains on any node of two groups', { list: 'test-long' }, async (t) => {
   const cluster = await startGroups([3, 1]);
   t.after(() => stopGroups(cluster));
   const nodes = cluster.groups.flat();
@@ -267,7 +267,7 @@ test('no copy remains on any node of two groups', { tier: 'slow' }, async (t) =>
 });
 
 test('100 erasures within a minute rewrite an archived file at most twice', {
-  tier: 'long',
+  list: 'qualify',
 }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
@@ -315,7 +315,7 @@ test('an erasure removes the rows and archived files of a dropped table', async 
 });
 
 test('an erasure removes the rows of a table that was dropped while the job queue was full', {
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());

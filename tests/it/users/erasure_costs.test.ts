@@ -29,7 +29,7 @@ test('the scans of an erasure do not fill the cache of archived rows', async (t)
   assert.equal(await cachedBytes(), before);
 });
 
-test("only an administrator's IMMEDIATELY ends the pause after an expensive pass", { tier: 'slow' }, async (t) => {
+test("only an administrator's IMMEDIATELY ends the pause after an expensive pass", { list: 'test-long' }, async (t) => {
   const server = await Server.start({ config: { ...supabaseConfig, 'user_management.deletion_grace_period_days': 0 } });
   t.after(() => server.stop());
   const root = server.root();

@@ -85,7 +85,7 @@ test('a retry neither returns erased values nor runs again', async (t) => {
   await checkResponses([server], await server.createUser('ben'));
 });
 
-test('an erasure removes the responses in another group', { tier: 'slow' }, async (t) => {
+test('an erasure removes the responses in another group', { list: 'test-long' }, async (t) => {
   const cluster = await startGroups([1, 1]);
   t.after(() => stopGroups(cluster));
   const nodes = cluster.groups.flat();

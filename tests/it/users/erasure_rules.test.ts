@@ -267,7 +267,7 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
   });
 });
 
-test('an erasure outlasts the transaction timeout and conflicting writes', { tier: 'slow' }, async (t) => {
+test('an erasure outlasts the transaction timeout and conflicting writes', { list: 'test-long' }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   const ann = randomUUID();
@@ -293,7 +293,7 @@ test('an erasure outlasts the transaction timeout and conflicting writes', { tie
 
 test('a blocked erasure spares the rows of others after a crash', {
   singleGroup: 'server internals',
-  tier: 'slow',
+  list: 'test-long',
 }, async (t) => {
   const env = { KALAMDB_FAULT: 'erasure.rows:1!' };
   const server = await Server.start({ env });

@@ -320,7 +320,7 @@ test('usage survives a crash, and limits.user_storage_bytes applies to existing 
   await root.ok(insert('notes', 1, 200));
 });
 
-test('a new leader enforces the usage that the old one counted', { tier: 'slow' }, async (t) => {
+test('a new leader enforces the usage that the old one counted', { list: 'test-long' }, async (t) => {
   const nodes = await startCluster({ config: { ...config, 'limits.anonymous_storage_bytes': 100_000 } });
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
   const leader = await findLeader(nodes);

@@ -55,7 +55,7 @@ test('committed rows and backends are not counted, and the count ends with its p
   await eve.ok(skip(60));
 });
 
-test('a table without USER_WRITES has a daily limit', { tier: 'slow' }, async () => {
+test('a table without USER_WRITES has a daily limit', { list: 'test-long' }, async () => {
   await create('off');
   await eve.ok(skip(500_000));
   await eve.fail(skip(500_001), QUOTA, /1000000 unused sequence values per day/);

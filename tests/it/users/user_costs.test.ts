@@ -1,6 +1,6 @@
 // Tests that requests about one user, pages of system tables and monitoring do the same work for 200 and 2,000 users.
 //
-// Options: { tier: 'slow' }
+// Options: { list: 'test-long' }
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';

@@ -1,6 +1,7 @@
 /* Compares cached partitions and their indexes with the store. After random commits of every kind, a cursor over the
  * cache must return the same entries as a cursor over the store, in both directions and for both new and old
  * snapshots. */
+/* Options: { list: 'test-long' } */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -193,7 +193,7 @@ static void step(void) {
     }
 }
 
-static void slow_against_model(void **state) {
+static void test_long_against_model(void **state) {
     for (int i = 0; i < 20000; i++) {
         step();
     }
@@ -576,7 +576,7 @@ int main(void) {
     batch = kl_batch_new(store);
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(cleared_batches_are_small),
-        cmocka_unit_test(slow_against_model),
+        cmocka_unit_test(test_long_against_model),
         cmocka_unit_test(test_sorted_runs),
         cmocka_unit_test(test_numbers_and_ranges),
         cmocka_unit_test(test_rollback_without_writes),

@@ -1,5 +1,6 @@
 /* Tests bulk commits, which ingest files instead of writing a batch. They must produce the same contents as an ordinary
  * commit, and must be atomic both for concurrent readers and across a crash at any point. */
+/* Options: { list: 'test-long' } */
 #include "../wait.h"
 #include "store_test.h"
 #include <dirent.h>

@@ -1,4 +1,5 @@
 /* Tests that iterators skip runs of deleted index entries, and never a live one. */
+/* Options: { list: 'test-long' } */
 #include "kv/counters.h"
 #include "kv/key.h"
 #include "store_test.h"

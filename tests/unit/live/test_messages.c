@@ -588,7 +588,7 @@ static void rerun_queries_and_schema(void **state) {
 
 /* Checks the memory per client with thousands of idle clients, and that a change is delivered only to the one matching
  * subscriber. */
-static void slow_many_idle_clients(void **state) {
+static void test_long_many_idle_clients(void **state) {
     (void)state;
     enum { N = 2000 };
     static struct conn conns[N];
@@ -653,7 +653,7 @@ int main(void) {
         cmocka_unit_test(overrun),
         cmocka_unit_test(rerun_queries),
         cmocka_unit_test(rerun_queries_and_schema),
-        cmocka_unit_test(slow_many_idle_clients),
+        cmocka_unit_test(test_long_many_idle_clients),
         cmocka_unit_test(shared_plan),
     };
     return cmocka_run_group_tests(tests, setup, teardown);

@@ -4,6 +4,7 @@
  * Clients connect, disconnect, resume from their last _seq and read slowly, in one test while other threads write. Some
  * tests limit the output queue to a few messages or less, so that subscriptions repeatedly fall behind and read the
  * missed changes from storage. Each copy is maintained from the messages alone, as in a real client. */
+/* Options: { list: 'test-long' } */
 #include "../seed.h"
 #include "live_test.h"
 
