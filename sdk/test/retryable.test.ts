@@ -44,7 +44,7 @@ test('a watch ends if its query fails on a row', async () => {
   await eventually(() => assert.equal(seen.at(-1), 'error 0'));
 });
 
-test('a failed read has the code after which the SDK of 0.1.0 backs off', async (t) => {
+test('a failed read has the code after which clients back off', async (t) => {
   await server.createUser('ann');
   const socket = await Socket.open(server.root());
   t.after(() => armRunning([server], []).finally(() => socket.close()));

@@ -782,7 +782,7 @@ export interface Subscribe {
 export interface Subscription {
   /** An id that the client chooses, which is required. A new query with the same id replaces the existing one. */
   id?: string;
-  /** Replaces `id` for older clients, which then receive changes in the older form. */
+  /** Replaces `id`, and selects the second form of changes. */
   query_id?: string;
   /** A SELECT statement. */
   sql: string;

@@ -1,4 +1,4 @@
-/* Parses the clauses after the column list of CREATE TABLE, in any order: WITH (...), OPTIONS (...), and the legacy
+/* Parses the clauses after the column list of CREATE TABLE, in any order: WITH (...), OPTIONS (...), and the
  * keywords FLUSH POLICY, RETENTION, EPHEMERAL and MAX_BUFFER. An unknown option is rejected with a list of the known
  * ones. A known option that does not apply to the table's type is rejected by ddl_table.c. */
 #include "sql/command/parse_time.h"
@@ -88,7 +88,7 @@ static enum kl_rc flush_text(struct kl_parser *p, struct kl_table_clauses *c, st
     }
 }
 
-/* Consumes the legacy syntax after FLUSH POLICY: ROW_LIMIT n, TIME_INTERVAL s, or both. */
+/* Consumes the words after FLUSH POLICY: ROW_LIMIT n, TIME_INTERVAL s, or both. */
 static enum kl_rc flush_words(struct kl_parser *p, struct kl_table_clauses *c) {
     bool any = false;
     for (;;) {

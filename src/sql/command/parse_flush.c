@@ -2,7 +2,7 @@
  *
  *   [STORAGE] FLUSH TABLE ns.t       [STORAGE] FLUSH ALL [TABLES] [IN [NAMESPACE] ns]
  *
- * COMPACT has the same forms. The forms without STORAGE are the legacy syntax. */
+ * COMPACT has the same forms. STORAGE can be omitted. */
 #include "sql/bind/search_path.h"
 #include "sql/command/parse.h"
 
