@@ -42,7 +42,7 @@ async function setUp(root: Client): Promise<string> {
       editor UUID REFERENCES auth.users ON DELETE SET NULL, parent INT REFERENCES c.posts ON DELETE CASCADE,
       body TEXT, raw BYTEA);
     CREATE POLICY everyone ON c.posts FOR SELECT USING (true);
-    CREATE VIEW c.bodies AS SELECT body FROM c.posts;
+    CREATE VIEW c.bodies WITH (security_invoker = true) AS SELECT body FROM c.posts;
     CREATE FUNCTION c.peek() RETURNS text LANGUAGE sql SECURITY DEFINER AS 'SELECT max(body) FROM c.posts';
     GRANT EXECUTE ON FUNCTION c.peek() TO authenticated;
     INSERT INTO c.posts VALUES ${post(1)}, (2, NULL, '${ann}', NULL, 'public', NULL)`);
