@@ -159,7 +159,7 @@ test('a policy and a reloaded view keep the meaning of their session', async () 
     "SELECT view_definition FROM information_schema.views WHERE table_name = 'local_hour'",
   );
   await root.ok("CREATE USER 'kei'");
-  await root.ok(`CREATE VIEW reloaded AS ${definition}`);
+  await root.ok(`CREATE VIEW reloaded WITH (security_invoker = true) AS ${definition}`);
   assert.equal(await root.value("EXECUTE AS USER 'kei' (SELECT string_agg(t, ',') FROM reloaded)"), '12:00:00');
 
   await root.ok('CREATE VIEW http_hour AS SELECT note::timestamp::time::text AS t FROM zoned');

@@ -135,6 +135,7 @@ static inline void h_exec(struct harness *h, const char *user, enum kl_role role
     pthread_cond_init(&r.cond, NULL);
     r.exec.session.user = kl_slice_str(user);
     r.exec.session.role = role;
+    r.exec.session.acts_for_all = role == KL_ROLE_SERVICE;
     r.exec.session.ns = KL_S("default");
     const struct kl_exec_part part = {.sql = kl_slice_str(sql)};
     r.exec.parts = &part;
