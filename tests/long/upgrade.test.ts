@@ -200,7 +200,9 @@ for (const [name, start] of Object.entries(deployments)) {
     chat.start();
     await chat.progress();
 
+    chat.expectsCancels = true;
     await restartAll(nodes);
+    chat.expectsCancels = false;
     await untilReady(nodes);
     await chat.progress();
     assert.match(await nodes[0].root().message('CLUSTER UPGRADE'), /already uses format 28/);

@@ -53,7 +53,7 @@ test("a type change and REINDEX rebuild the keys in every user's partition", {
   }
   for (const type of ['INT USING length(id)', 'SMALLINT']) {
     await new Copy(users[0], 'watcher', 'SELECT * FROM u.t').connect(); // receives the changes of the rewrite
-    await root.ok(`ALTER TABLE u.t ALTER id TYPE ${type}`);
+    await root.ok(`ALTER TABLE u.t ALTER id TYPE ${type} DISCARD HISTORY`);
     for (const [n, user] of users.entries()) {
       assert.deepEqual(await user.rows('SELECT n FROM u.t WHERE id = 2'), [[n]]);
       assert.deepEqual(await user.rows('SELECT id FROM u.t WHERE n = 9'), [[1]]);

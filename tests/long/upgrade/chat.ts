@@ -65,6 +65,9 @@ export class Chat {
   private turn = 0;
 
   /** The clients use `nodes` in turn. */
+  /** True while servers of version 0.1.0 stop, which can mistake that for the client's disconnection, and cancel. */
+  expectsCancels = false;
+
   constructor(public nodes: Server[]) {}
 
   /** Creates the schema, the accounts and a room, whose older messages are archived. */
@@ -138,7 +141,8 @@ export class Chat {
         this.sent.push(body);
         return;
       }
-      assert.ok((!reply || reply.http > 500) && Date.now() < end, `${body}: ${JSON.stringify(reply?.error)}`);
+      const isRetryable = !reply || reply.http > 500 || (this.expectsCancels && reply.error?.sqlstate === '57014');
+      assert.ok(isRetryable && Date.now() < end, `${body}: ${JSON.stringify(reply?.error)}`);
       await sleep(50); // waits for an election or a restart
     }
   }
