@@ -176,6 +176,23 @@ for (const [deviceHours, serverHours, isRepeated] of [
   });
 }
 
+test('a later page sends a repeatable write whose key has expired', async (t) => {
+  const net = await setUp(t);
+  const page = await open(t);
+  await page.write('old');
+  net.fault = 'offline';
+  page.client.sql("UPDATE notes SET body = 'new' WHERE body = 'old'", [], { repeatable: true }).catch(ignore);
+  await eventually(() => assert.ok(net.nFailed > 0));
+  const device = afterClosing(page);
+  await page.queue.discard(page.queue.waiting[0]);
+
+  moveClock(t, 48 * HOUR);
+  Object.assign(net, { fault: '', serverMs: 48 * HOUR });
+  const { queue } = await open(t, device);
+  await eventually(async () => assert.deepEqual([await bodies(), queue.pending], [['new'], 0]));
+  assert.deepEqual(queue.refused, []);
+});
+
 test('a cached response to the probe does not hide that a key has expired', async (t) => {
   const net = await setUp(t);
   const { fetch } = globalThis;

@@ -60,29 +60,57 @@ describe('requests without a response', { concurrency: true }, () => {
     assert.equal(running.filter((row) => String(row).includes('pg_sleep')).length, 1);
   });
 
+  /** Creates a client of a new single server, which has written a row through a proxy. */
+  async function connectToSingle(t: TestContext, more: Partial<ClientOptions>) {
+    const single = await Server.start();
+    await single.root().ok('CREATE USER TABLE t (id INT PRIMARY KEY)');
+    const proxy = await Chaos.start(single.port, seeded('silence'));
+    const client = createClient({
+      url: proxy.url,
+      auth: Auth.jwt(single.rootToken()),
+      logLevel: LogLevel.None,
+      ...more,
+    });
+    t.after(async () => {
+      await client.disconnect();
+      proxy.stop();
+      await single.stop();
+    });
+    await client.insert('t', { id: 1 });
+    await new Promise(setImmediate); // the connection returns to the pool
+    return { client, proxy, countRows: () => single.root().value('SELECT count(*) FROM t') };
+  }
+
+  test('a lost request to a single server does not block the queue', { timeout: 30_000 }, async (t) => {
+    const storage = await openAsyncStorage(createItems(new Map()));
+    const { client, proxy, countRows } = await connectToSingle(t, { queue: createQueue(), storage });
+    proxy.injectFault('hold');
+    await Promise.all([2, 3].map((id) => client.insert('t', { id })));
+    assert.equal(await countRows(), '3');
+  });
+
+  test('a request ends if a WebSocket cannot connect meanwhile', { list: 'test-long', timeout: 40_000 }, async (t) => {
+    const { client, proxy } = await connectToSingle(t, {});
+    loseServer(proxy, false);
+    t.after(client.watch('SELECT * FROM t').subscribe(() => undefined));
+    const write = client.insert('t', { id: 2 });
+    await sleep(1000); // the outage ends before the first probe, so the server seems to be alive
+    proxy.holdsNew = false;
+    await assert.rejects(write, UNKNOWN);
+  });
+
   for (const repeatWrites of [true, false]) {
     const outcome = repeatWrites ? 'is sent again' : 'reports an unknown outcome';
     test(`after a network change, a write to a single server ${outcome}`, { timeout: 30_000 }, async (t) => {
-      const single = await Server.start();
-      await single.root().ok('CREATE USER TABLE t (id INT PRIMARY KEY)');
-      const proxy = await Chaos.start(single.port, seeded('silence'));
-      const auth = Auth.jwt(single.rootToken());
-      const client = createClient({ url: proxy.url, auth, logLevel: LogLevel.None, pingIntervalMs: 500, repeatWrites });
-      t.after(async () => {
-        await client.disconnect();
-        proxy.stop();
-        await single.stop();
-      });
+      const { client, proxy, countRows } = await connectToSingle(t, { pingIntervalMs: 500, repeatWrites });
       const watch = client.watch('SELECT * FROM t');
       t.after(watch.subscribe(() => undefined));
       await watch.ready();
-      await client.insert('t', { id: 1 });
-      await new Promise(setImmediate); // the connection returns to the pool
 
       proxy.injectFault('hold');
       const write = client.insert('t', { id: 2 });
       await (repeatWrites ? write : assert.rejects(write, UNKNOWN));
-      assert.equal(await single.root().value('SELECT count(*) FROM t'), repeatWrites ? '2' : '1');
+      assert.equal(await countRows(), repeatWrites ? '2' : '1');
     });
   }
 

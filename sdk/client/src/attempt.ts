@@ -3,7 +3,8 @@
 //
 // Behind a load balancer, the probes of liveness.ts reach healthy servers while a request still waits for a dead one.
 // A request that is safe to repeat is therefore hedged: the client sends copies of it, and the first success wins. The
-// original keeps running, so a statement that is merely slow does not start from the beginning.
+// original keeps running, so a statement that is merely slow does not start from the beginning. The offline queue
+// hedges its requests to every server, because a lost one would delay all later writes.
 import { aborted, KalamError } from './errors.js';
 import { livenessOf } from './liveness.js';
 import type { Servers } from './servers.js';
@@ -19,6 +20,8 @@ export interface Attempt<T> {
   send(signal: AbortSignal, isCopy: boolean, onHeaders: () => void): Promise<T>;
   /** Whether copies may be sent. The server may reject a `read_only` copy although the original is still running. */
   copies: 'none' | 'read_only' | 'equal';
+  /** True if copies are sent even without a load balancer. */
+  isHedged?: boolean;
   /** True if the request can be sent again only with proof that it never connected. */
   isUnsafe: boolean;
 }
@@ -131,7 +134,8 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
         if (nextMs >= ((timeoutMs ?? (isBalanced ? BALANCED_TIMEOUT_MS : TIMEOUT_MS)) || Infinity)) {
           return abandon(`did not respond within ${nextMs / 1000} seconds`);
         }
-        if (isBalanced && copies !== 'none' && COPY_AFTER_MS.includes(nextMs) && age() < MAX_LATE_MS) {
+        const mayBeLost = isBalanced || (attempt.isHedged && !hasHeaders);
+        if (mayBeLost && copies !== 'none' && COPY_AFTER_MS.includes(nextMs) && age() < MAX_LATE_MS) {
           start(true);
         }
         schedule(nextMs, 0);

@@ -70,6 +70,8 @@ export interface PostOptions extends RequestOptions {
   keyAge?(): number;
   /** Allows a copy of a request that seems lost, even if it is not `repeatable`. @internal */
   isIdempotent?: boolean;
+  /** Sends such copies even if no load balancer can have lost the request. @internal */
+  isHedged?: boolean;
   /** The time for which the server may delay its response on purpose. It extends the deadline. @internal */
   waitMs?: number;
   /** True if `fetch` uses the WebSocket, which detects a silent server by itself. @internal */
@@ -268,11 +270,10 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
       return send<T>(servers, target, sent, { ...options, signal }, { onHeaders, onSuccess });
     };
     try {
-      const { signal, waitMs } = options;
+      const { signal, waitMs, isHedged } = options;
       const isUnsafe = !isSafe && !readRetry?.after;
-      return await (options.usesSocket
-        ? sendOnce(signal)
-        : runAttempt(servers, url, { bytes: sizeOf(original), waitMs, signal, copies, isUnsafe, send: sendOnce }));
+      const attempt = { bytes: sizeOf(original), waitMs, signal, copies, isHedged, isUnsafe, send: sendOnce };
+      return await (options.usesSocket ? sendOnce(signal) : runAttempt(servers, url, attempt));
     } catch (cause) {
       const error = cause as KalamError;
       if (isKeyOptional && uncertain && isKeyless(error)) {

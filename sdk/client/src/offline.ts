@@ -282,11 +282,7 @@ function attachQueue(
     });
   }
 
-  const awaitResponse = (
-    { key, digest }: Stored,
-    age: () => number,
-    { signal, fetch, repeatable, idempotencyKey }: RequestOptions,
-  ) =>
+  const awaitResponse = ({ key, digest }: Stored, age: () => number, { signal, fetch }: RequestOptions) =>
     new Promise<SqlResponse>((done, fail) => {
       const stop = () => {
         callers.get(key)?.fail(aborted(signal!));
@@ -300,7 +296,6 @@ function attachQueue(
         age,
         digest,
         fetch,
-        isRepeatable: repeatable && !idempotencyKey,
         ...earlier,
         done: (response) => [earlier?.done(response), done(response)],
         fail: (error) => [earlier?.fail(error), fail(error)],
@@ -360,6 +355,7 @@ function attachQueue(
       sendBeforeClose(statements, options, await user);
       const write = await prepare(await user, statements, key, options);
       write.digest = options.idempotencyKey ? digestOf(write) : undefined;
+      write.isRepeatable = options.repeatable && !options.idempotencyKey;
       const original = findOriginal(write);
       if (original) {
         const earlierMs = Math.abs(+write.createdAt - +original.createdAt);
@@ -436,9 +432,8 @@ function attachQueue(
       } else {
         // An email address may pass to another user before the next login, so the writes get the id that it has had.
         const addressed = mine.filter((write) => write.user !== names[0] && tokens.ids.get(write.user) === names[0]);
-        await outbox.change(
-          addressed.map((write) => ({ key: write.key, write: { ...write, user: names[0]!, epoch } })),
-        );
+        const updates = addressed.map((write) => ({ key: write.key, write: { ...write, user: names[0]!, epoch } }));
+        await (updates.length > 0 && outbox.change(updates));
       }
       if (outbox.lastUser === user) {
         outbox.user = outbox.lastUser = undefined;

@@ -68,8 +68,6 @@ interface Caller {
   digest?: number;
   /** Reports the progress of an upload. */
   fetch?: typeof fetch;
-  /** True if the caller has declared that the write needs no idempotency key. */
-  isRepeatable?: boolean;
 }
 
 interface ChangeOptions {

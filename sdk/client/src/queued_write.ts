@@ -44,6 +44,8 @@ export interface Stored<D extends Delivery = Delivery> extends QueuedWrite {
   epoch?: number;
   /** A hash of the request, if the application has chosen the key, which another tab could then use too. */
   digest?: number;
+  /** True if the application has declared that it is harmless to apply the write again. */
+  isRepeatable?: boolean;
   claimedBy?: string;
   claimedUntil?: number;
   /** The server's time in the last response before the write was made, if its tab had received one. */

@@ -70,7 +70,7 @@ export async function reach(servers: Servers, token: string): Promise<Contact> {
   const age = stopwatch();
   servers.contact = undefined;
   // Unlike a statement, this request is always allowed. A proxy that rejects its path must not stop the queue.
-  await post(servers, '/v1/api/auth/me', undefined, { token, method: 'GET', isIdempotent: true }).catch(
+  await post(servers, '/v1/api/auth/me', undefined, { token, method: 'GET', isIdempotent: true, isHedged: true }).catch(
     (error: KalamError) => isPermanent(error) || [403, 404, 405].includes(error.status) || Promise.reject(error),
   );
   return servers.contact ?? { age };
@@ -183,6 +183,10 @@ export function createSender(
   /** Returns true if a write may be sent to a STREAM table, whose rows are transient and must not be repeated. */
   const isRecent = ({ key }: Stored) => key !== uncertain?.key && (callers.get(key)?.age() ?? Infinity) <= RECENT_MS;
 
+  /** Returns true if a write may be sent at any age. Another page may have discarded one that is `unrepeatable`. */
+  const mayRepeat = ({ key, isRepeatable, delivery }: Stored) =>
+    isRepeatable && (delivery.is !== 'unrepeatable' || callers.has(key));
+
   /** Records the request's table as a stream. If it has several tables, some of them may be ordinary ones. */
   function rememberStream({ request }: Stored): void {
     const [table, ...others] = new Set(tablesOf(request));
@@ -216,7 +220,7 @@ export function createSender(
 
   /** Posts a statement. A renewed token is not used, because its user could differ. */
   const request = (body: unknown, token: string, options: PostOptions) =>
-    post<SqlResponse>(servers, '/v1/api/sql', body, { ...options, token, repeatable: false });
+    post<SqlResponse>(servers, '/v1/api/sql', body, { ...options, token, repeatable: false, isHedged: true });
 
   /** Builds the body of a write. Any exception, except that of a lookup, would recur, and becomes a rejection. */
   async function build(write: Stored, token: string): Promise<SqlRequest | FormData> {
@@ -248,7 +252,7 @@ export function createSender(
     token: string,
     contact: Contact,
   ): Promise<SqlResponse> {
-    const { fetch, isRepeatable } = callers.get(write.key) ?? {};
+    const isRepeatable = mayRepeat(write);
     const isKeyOptional = isRecent(write);
     const content = body instanceof FormData || isKeyOptional ? body : { ...body, skip_streams: true };
     // A late write always has its key, because only then does the server skip a STREAM table.
@@ -259,7 +263,7 @@ export function createSender(
       idempotencyKey,
       isKeyOptional,
       isIdempotent: isRepeatable,
-      fetch,
+      fetch: callers.get(write.key)?.fetch,
       ...(!isRepeatable && { keyAge }),
     };
     const response = await request(content, token, options);
@@ -272,7 +276,7 @@ export function createSender(
   /** Returns the body of a write, or throws if it must not be sent. */
   async function prepare({ is, write }: Claim, token: string, contact: Contact): Promise<SqlRequest | FormData> {
     // A replay needs only the stored response. If its key is too old, the server returns that, but never runs it.
-    if (is === 'retry' && hasExpired(write.delivery, contact.date) && !callers.get(write.key)?.isRepeatable) {
+    if (is === 'retry' && hasExpired(write.delivery, contact.date) && !mayRepeat(write)) {
       throw new KalamError('TIMEOUT', 'the idempotency key has expired', { status: 409 });
     }
     if (write.row?.after) {

@@ -146,7 +146,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
       if (mine === generation) {
         token = next;
         url = servers.url;
-        enter('joining', joinMs(), () => failOver('server not responding'));
+        enter('joining', joinMs(), onJoinTimeout);
         wire = dial(url);
       }
     } catch (error) {
@@ -172,7 +172,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
           drop();
           wire = created;
           url = to;
-          enter('joining', joinMs(), () => failOver('server not responding'));
+          enter('joining', joinMs(), onJoinTimeout);
         }
         try {
           receive(text);
@@ -305,6 +305,14 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
     } else {
       fail(error);
     }
+  }
+
+  function onJoinTimeout(): void {
+    // The timeout of a failover is too short to show that other connections are dead.
+    if (!canFailOver) {
+      events.silent();
+    }
+    failOver('server not responding');
   }
 
   function failOver(message: string, code?: number): void {
