@@ -41,8 +41,7 @@ static bool needs_group0(const struct kl_live__sub *s) {
 }
 
 static void end_isolated(struct kl_live__sub *s) {
-    kl_live__sub_end_retryable(s, "CLUSTER_UNAVAILABLE",
-        KL_S("cannot get the current rows of SHARED tables from group 0; subscribe again later"));
+    kl_live__sub_end_retryable(s, "CLUSTER_UNAVAILABLE", KL_S(KL_LIVE__ISOLATED_MESSAGE));
 }
 
 /* Ends all subscriptions of the event loop that need group 0. */

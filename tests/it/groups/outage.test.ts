@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { launchGroup, type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
-import type { Client, Reply } from '../lib/http.js';
+import type { Client, Reply, Row } from '../lib/http.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { PASSWORD, Wire } from '../lib/wire.js';
-import { Socket } from '../lib/ws.js';
+import { type Message, Socket } from '../lib/ws.js';
 
 let cluster: Sharded, zero: Server, one: Server, ann: Client, bob: Client, backend: Client;
 const untilOffline = (node: Server, group: number) =>
@@ -55,6 +55,34 @@ test('without group 0, functions work on private tables, and service accounts ex
 
   await zero.start();
   await eventually(() => backend.ok('SELECT 1'), 30_000);
+});
+
+test('a group that lacks recent SHARED rows does not replace them with older ones', async (t) => {
+  await one.kill();
+  const from = String(await zero.root().value("INSERT INTO models VALUES ('seen') RETURNING _seq"));
+  await zero.root().ok("INSERT INTO models VALUES ('missed')");
+  await zero.kill();
+  await one.start();
+  const socket = await Socket.open(ann);
+  t.after(() => socket.drop());
+  const resume = (id: string) =>
+    new Promise<Message>((done) => {
+      socket.handlers.set(id, (m) => (m.type !== 'subscription_ack' || m.resync) && done(m));
+      socket.subscribe(id, 'SELECT name FROM models', { from });
+    });
+
+  const { code, retryable } = await resume('early');
+  await zero.start();
+  assert.deepEqual([code, retryable], ['CLUSTER_UNAVAILABLE', true]);
+  let attempts = 0;
+  await eventually(async () => {
+    const { rows } = await resume(`late ${attempts++}`);
+    assert.deepEqual(
+      (rows as Row[] | undefined)?.map(({ name }) => name),
+      ['missed'],
+    );
+  }, 30_000);
+  await zero.root().ok('DELETE FROM models WHERE TRUE');
 });
 
 test('while group 0 is silent, SHARED writes fail soon, and the other group reports it', {
