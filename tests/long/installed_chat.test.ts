@@ -88,6 +88,15 @@ const listCached = (page: Page) =>
     return all.flat().map(({ url }) => new URL(url).pathname);
   })()`);
 
+/** Returns the rows that the SDK has cached, as JSON. */
+const readCachedRows = (page: Page) =>
+  page.evaluate<string>(`new Promise((done) => {
+    indexedDB.open('kalamdb ' + location.origin).onsuccess = ({ target: { result: database } }) => {
+      database.transaction('rows').objectStore('rows').getAll().onsuccess = ({ target }) => done(target.result.join());
+      database.close();
+    };
+  })`);
+
 /** Replaces the browser's subscription with one of the local push service. */
 const subscribingTo = ({ endpoint, keys }: Device) => `{
   const subscription = {
@@ -149,10 +158,10 @@ test('the chat is installable, opens offline, and keeps its queue through a rele
   const cdp = await ben.context.newCDPSession(ben.page);
   assert.deepEqual(await cdp.send('Page.getInstallabilityErrors'), { installabilityErrors: [] });
 
-  // The unread room is loaded, and then has no subscription.
-  await eventually(() => assert.match(ben.received, /The train leaves/), WAIT_MS);
+  // The unread room is cached, and is the only one that the page follows.
+  await eventually(async () => assert.match(await readCachedRows(ben.page), /The train leaves/), WAIT_MS);
   const subscribed = "SELECT count(*) FROM system.live WHERE query LIKE '%FROM team.messages m%'";
-  await eventually(async () => assert.equal(await root.value(subscribed), '0'), WAIT_MS);
+  assert.equal(await root.value(subscribed), '1');
   await screenshot(ben.page, 'inbox');
   for (const path of await listCached(ben.page)) {
     assert.match(path, /^\/(assets\/.*|index\.html|registerSW\.js|manifest\.webmanifest|icon-\d+\.png|user)$/);

@@ -123,7 +123,7 @@ async function deploy(t: TestContext, template: string, attackers: number) {
 
   // The honest members take turns, so that none of them exceeds a quota.
   const members = [await addAccount('honest0')];
-  const quota = Number(await members[0].value('SELECT min(limit_writes) FROM system.quotas'));
+  const quota = Number(await members[0].value("SELECT min(limit_writes) FROM system.quotas WHERE period = 'minute'"));
   while (members.length * quota < VISITS) {
     members.push(await addAccount(`honest${members.length}`));
   }

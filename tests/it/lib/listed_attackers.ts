@@ -16,7 +16,7 @@ export interface Plan {
   seconds: number;
   entries: Entry[];
   bounds: number[];
-  /** The lowest USER_WRITES of any table. */
+  /** The lowest USER_WRITES per minute of any table. */
   quota: number;
   /** An account that `keepsQuotas` sends few writes, so that they continue to be valid. */
   accounts: { token: string; rows: SampleRow[]; keepsQuotas: boolean }[];
