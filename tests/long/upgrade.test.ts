@@ -1,19 +1,21 @@
 // Upgrades from real builds of earlier releases, with their team chats. See README.md.
 import assert from 'node:assert/strict';
 import { cpSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import type { TestContext } from 'node:test';
 import { assertSameData, SECRET, startCluster } from '../it/lib/cluster.js';
-import { checkServer, verifyBackup } from '../it/lib/cold.js';
+import { checkServer, flushAll, verifyBackup } from '../it/lib/cold.js';
 import { runJob } from '../it/lib/group_recovery.js';
 import { addGroup, groupOf, type Sharded, startGroups, stopGroups } from '../it/lib/groups.js';
 import { MoveLoad, shardOf } from '../it/lib/moves.js';
 import { chatConfig, createChat, createMember, enter } from '../it/lib/private_channels.js';
 import { eventually } from '../it/lib/random.js';
 import { becomes } from '../it/lib/realtime.js';
-import { makeStorageDir, releaseBinary, Server } from '../it/lib/server.js';
+import { cliBinary, makeStorageDir, makeTempDir, releaseBinary, Server } from '../it/lib/server.js';
 import { describe, test } from '../it/lib/test.js';
 import { assertRepaired, createSuspectIndexes, NEEDS_UPGRADE, schemaChanges } from '../it/lib/upgrade.js';
 import { buildRelease, Chat } from './upgrade/chat.js';
+import { fileOf, migrate, readTables, templates } from './upgrade/projects.js';
 
 const [previous, baseline] = [buildRelease('previous'), buildRelease('baseline')];
 const releases = { 27: previous, 26: baseline };
@@ -49,18 +51,23 @@ async function restore(t: TestContext, source: string): Promise<Server> {
   return server;
 }
 
+/** Starts a backup with a log in `directory`, and returns its path. */
+async function startBackup(server: Server, directory: string): Promise<string> {
+  await server.root().ok(`CREATE BACKUP SCHEDULE nightly TO '${directory}' EVERY '30 days' WITH LOG`);
+  return await soon(async () => {
+    const path = await server.root().value('SELECT last_backup FROM system.backup_schedules');
+    assert.ok(path);
+    return String(path);
+  });
+}
+
 /** Starts a server of an earlier release, whose newest messages are only in the log of its backup. */
 async function startSingle(t: TestContext, { binary, migrations }: typeof previous) {
   const server = await Server.start({ binary, config: { 'auth.jwt_secret': SECRET } });
   const [chat, backups] = [new Chat([server]), makeStorageDir()];
   t.after(() => chat.stop().then(() => server.stop()));
   await chat.create(migrations);
-  await server.root().ok(`CREATE BACKUP SCHEDULE nightly TO '${backups}' EVERY '30 days' WITH LOG`);
-  const backup = await soon(async () => {
-    const path = await server.root().value('SELECT last_backup FROM system.backup_schedules');
-    assert.ok(path);
-    return String(path);
-  });
+  const backup = await startBackup(server, backups);
   await chat.send(10);
   await chat.archive(server);
   await chat.send(10);
@@ -108,6 +115,43 @@ for (const [format, release] of Object.entries(releases)) {
       await chat.archive(restored);
       await chat.assertData(restored);
     });
+  });
+}
+
+for (const [name, { released, current, namespace, messages, write }] of Object.entries(templates)) {
+  test(`a project of the released ${name} opens, is restored with its log, and migrates`, async (t) => {
+    const server = await Server.start({ binary: previousBinary, config: { 'auth.jwt_secret': SECRET } });
+    t.after(() => server.stop());
+    await server.createUser('backend', 'service');
+    const ann = await server.createUser('ann');
+    const project = makeTempDir();
+    migrate(server, join(previous.dir, 'build/release/kalam'), project, join(previous.dir, 'examples', released));
+    await write(server.root(), ann, 'archived');
+    await flushAll(server.root(), Object.keys(await readTables(server.root(), namespace)));
+    await write(server.root(), ann, 'hot');
+    const [backup, copy] = [await startBackup(server, makeStorageDir()), `${makeStorageDir()}/backup`];
+    await write(server.root(), ann, 'logged');
+    const contents = await readTables(server.root(), namespace);
+    await server.stop();
+    cpSync(backup, copy, { recursive: true });
+    server.binary = releaseBinary;
+    await server.start();
+
+    for (const node of [server, await restore(t, `'${copy}'`)]) {
+      assert.deepEqual(await readTables(node.root(), namespace), contents);
+      migrate(node, cliBinary, project, join(import.meta.dirname, '../../examples', current));
+      assert.partialDeepStrictEqual(await readTables(node.root(), namespace), contents);
+      const user = await node.login('ann');
+      await write(node.root(), user, 'new');
+      const rows = await user.rows(messages);
+      assert.deepEqual(
+        rows.map(([text]) => text),
+        ['archived', 'hot', 'logged', 'new'],
+      );
+      for (const [text, link] of rows) {
+        assert.deepEqual(Buffer.from(await (await fetch(node.url + link)).arrayBuffer()), fileOf(String(text)));
+      }
+    }
   });
 }
 

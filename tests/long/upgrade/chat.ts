@@ -11,7 +11,7 @@ import { Client, isNetworkError, type Reply } from '../../it/lib/http.js';
 import { eventually, sleep } from '../../it/lib/random.js';
 import type { Server } from '../../it/lib/server.js';
 
-/** Builds an earlier release if necessary, and returns its server and the schema of its team chat. */
+/** Builds an earlier release if necessary, and returns its directory, its server and the schema of its team chat. */
 export function buildRelease(name: 'previous' | 'baseline') {
   const dir = execFileSync(join(import.meta.dirname, '../../../scripts/build-previous.sh'), [name], {
     encoding: 'utf8',
@@ -19,6 +19,7 @@ export function buildRelease(name: 'previous' | 'baseline') {
   }).trim();
   const migrations = join(dir, 'examples/team-chat/migrations');
   return {
+    dir,
     binary: join(dir, 'build/release/kalamdb-server'),
     migrations: readdirSync(migrations)
       .sort()
@@ -64,10 +65,10 @@ export class Chat {
   private count = 0;
   private turn = 0;
 
-  /** The clients use `nodes` in turn. */
   /** True while servers of version 0.1.0 stop, which can mistake that for the client's disconnection, and cancel. */
   expectsCancels = false;
 
+  /** The clients use `nodes` in turn. */
   constructor(public nodes: Server[]) {}
 
   /** Creates the schema, the accounts and a room, whose older messages are archived. */
