@@ -1,6 +1,6 @@
 # Each directory of src/ is built as a separate library, so that the link graph reflects the architecture.
 cmake_minimum_required(VERSION 4.4)
-project(kalamdb VERSION 0.2.0 LANGUAGES C CXX)
+project(kalamdb VERSION 0.3.0 LANGUAGES C CXX)
 
 if(CMAKE_C_COMPILER_ID STREQUAL "GNU" AND CMAKE_C_COMPILER_VERSION VERSION_LESS 16)
     message(FATAL_ERROR "GCC 16 is required, but this build uses ${CMAKE_C_COMPILER_VERSION}: run `make clean setup`")

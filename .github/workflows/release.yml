@@ -1,4 +1,4 @@
-# Publishes a release when a tag such as v0.2.0 is pushed. A manual run builds and tests the same files, and publishes
+# Publishes a release when a tag such as v0.3.0 is pushed. A manual run builds and tests the same files, and publishes
 # nothing. docs/internals/release.md describes the procedure.
 name: Release
 on:
