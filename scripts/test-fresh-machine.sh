@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# test-fresh-machine.sh release|test: checks `make run` in a clone of HEAD, on a minimal Debian that has only git, make
-# and micromamba. The script needs root, micromamba, and about 6 GB in build/package.
+# test-fresh-machine.sh release|test: checks `make demo` and `make run` in a clone of HEAD, on a minimal Debian that has
+# only git, make and micromamba. The script needs root, micromamba, and about 6 GB in build/package.
 #
 #   release   runs as root on Debian 12, then runs `make release`, and copies its files to build/dist
 #   test      runs as an ordinary user with sudo on Debian 13, then runs `make test ONLY=.` with the seed KL_IT_SEED
@@ -21,11 +21,24 @@ scripts/install-packages.sh scripts/packages-package.txt
 # shellcheck source=scripts/machine.sh
 source scripts/machine.sh
 
-# The commands of the README. The machine shares this machine's network, so the server uses an unusual port.
+# The commands of the README. The machine shares this machine's network, so the servers use unusual ports.
 # shellcheck disable=SC2016 # the machine's shell expands the variables
 steps='
 git clone --quiet /srv/kalamdb.bundle "$1"
 cd "$1"
+setsid make demo LISTEN=127.0.0.1:8642 > >(tee /tmp/demo.log) &
+demo=$!
+until grep -qs "Local:" /tmp/demo.log && grep -q "^login " /tmp/demo.log; do
+    kill -0 "$demo"
+    sleep 1
+done
+curl -fsS "$(grep "Local:" /tmp/demo.log | grep -o "http://.*/")src/App.tsx" | grep -c useInbox
+read -r email password < <(sed -En "s/^login +(\S+), password (\S+).*/\1 \2/p" /tmp/demo.log)
+curl -fsS -o /dev/null --json "{\"email\": \"$email\", \"password\": \"$password\"}" \
+    http://127.0.0.1:8642/v1/api/auth/login
+kill -- "-$demo"
+wait "$demo" || [ $? -eq 143 ]
+
 make run LISTEN=127.0.0.1:8643 &
 server=$!
 until (exec 3<>/dev/tcp/127.0.0.1/8643) 2>/dev/null; do
