@@ -94,7 +94,7 @@ async function generateWithinLimit(question: TeamMessages, askedAt: number): Pro
 
 /** Stores the reply in the transaction that acknowledges the question, so each question gets exactly one. */
 async function reply(job: RunContext, { data: question, message }: Change<TeamMessages>): Promise<void> {
-  // The topic also delivers texts such as help@assistant.io, which mention nobody.
+  // The topic also delivers texts such as help@assistant.io, which are not mentions.
   const [{ asks }] =
     await db.sql`SELECT 'assistant' = ANY (team.find_mentions(${question.room}, ${question.body})) AS asks`;
   if (!asks) {

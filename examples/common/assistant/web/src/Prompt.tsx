@@ -11,7 +11,7 @@ interface Props {
   name: string;
   message: Message;
   edit(text: string): void;
-  /** The controls beside the button Edit. */
+  /** The controls next to the button Edit. */
   children: ReactNode;
 }
 

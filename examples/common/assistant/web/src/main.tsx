@@ -38,7 +38,7 @@ function App() {
     return () => removeEventListener('keydown', closeOnEscape);
   }, []);
 
-  /** Closes the drawer after a click on a link or beside the sidebar. */
+  /** Closes the drawer after a click on a link or outside the sidebar. */
   function closeMenu({ target, currentTarget }: MouseEvent) {
     if (target === currentTarget || (target as Element).closest('a')) {
       setMenuOpen(false);
