@@ -94,7 +94,9 @@ static bool list_files(struct kl_migrations *list, struct kl_cli *cli) {
         globfree(&found);
     }
 
-    qsort(list->files, list->n, sizeof(*list->files), compare_files);
+    if (list->n > 0) {
+        qsort(list->files, list->n, sizeof(*list->files), compare_files);
+    }
     for (size_t i = 1; ok && i < list->n; i++) {
         const struct kl_migration *m = &list->files[i];
         for (size_t k = i; ok && k-- > 0 && list->files[k].version == m->version;) {

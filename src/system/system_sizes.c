@@ -204,7 +204,9 @@ static int larger_first(const void *a, const void *b) {
 }
 
 static void keep_largest(struct survey *s) {
-    qsort(s->parts, s->n_parts, sizeof *s->parts, larger_first);
+    if (s->n_parts > 0) {
+        qsort(s->parts, s->n_parts, sizeof *s->parts, larger_first);
+    }
     free_parts(s->parts, KL_MIN(s->n_parts, (size_t)PARTITIONS_MAX), s->n_parts);
     s->n_parts = KL_MIN(s->n_parts, (size_t)PARTITIONS_MAX);
 }

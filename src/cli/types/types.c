@@ -140,7 +140,9 @@ static enum kl_rc read_tables(struct work *w, struct kl_err *err) {
         rc = kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" has no tables", w->cli->options.types.namespace_id);
     }
 
-    qsort(w->types.tables, w->types.n_tables, sizeof(*w->types.tables), by_name);
+    if (w->types.n_tables > 0) {
+        qsort(w->types.tables, w->types.n_tables, sizeof(*w->types.tables), by_name);
+    }
     name_tables(&w->types);
     return rc;
 }
