@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { findLeader, readiness, SECRET, startCluster } from '../lib/cluster.js';
+import { findLeader, readiness, SECRET, startCluster, untilHealthy } from '../lib/cluster.js';
 import { armRunning, hold, pointsOf, replaceableFaults } from '../lib/faults.js';
 import { runJob } from '../lib/group_recovery.js';
 import { addGroup, startGroups, stopGroups } from '../lib/groups.js';
@@ -46,6 +46,7 @@ test('a single server whose first start makes it a cluster is migrated', { list:
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   await assertRepaired(nodes[0]);
   assert.ok(nodes.some((node) => rebuilds(node) >= 2));
+  await untilHealthy(nodes); // CLUSTER UPGRADE needs the version of every member
   assert.match(await nodes[0].root().message('CLUSTER UPGRADE'), /already uses format 28/);
 });
 
