@@ -39,13 +39,20 @@ describe('an encrypted store', { concurrency: true }, () => {
     assert.deepEqual(filesWith(store, CANARY), []);
     env.KALAMDB_FAULT = 'bulk.take:3!';
     await server.start();
-    await assert.rejects(root.ok(`INSERT INTO t SELECT i, '${CANARY}' FROM generate_series(1, 20000) g(i)`));
+    // If a busy machine takes seconds to write the files, the commit uses the log instead, and misses the fault point.
+    let rows = 1;
+    await assert.rejects(async () => {
+      for (let attempt = 0; attempt < 10; attempt++) {
+        const [first, last] = [rows, (rows += 20_000) - 1];
+        await root.ok(`INSERT INTO t SELECT i, '${CANARY}' FROM generate_series(${first}, ${last}) g(i)`);
+      }
+    });
     await server.wait();
     assert.ok(filesBelow(store).some((file) => file.endsWith('.ops')));
     assert.deepEqual(filesWith(store, CANARY), []);
     env.KALAMDB_FAULT = '';
     await server.start();
-    assert.equal(await count(), 20001);
+    assert.equal(await count(), rows);
   });
 
   test('is unchanged by a start with a wrong key, without a key or without its keyset', async (t) => {

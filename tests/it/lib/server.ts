@@ -361,7 +361,8 @@ export class Server {
   }
 
   // Stops the server with SIGTERM. Throws if it does not exit within `ms` milliseconds, or exits with a nonzero status.
-  async stop(ms = 20_000): Promise<void> {
+  // The default includes the time for which a request in progress can wait for a leader.
+  async stop(ms = 20_000 + Number(this.options.config?.['cluster.replication_timeout_ms'] ?? 0)): Promise<void> {
     await this.companion?.stop('SIGTERM');
     if (this.alive()) {
       this.child.kill('SIGTERM');

@@ -41,19 +41,19 @@ struct piped_file {
     struct feed feed;
     pthread_t thread;
     int fd;
+    char path[32]; /* `file` borrows it */
 };
 
 static void open_text(struct piped_file *o, struct kl_slice text, enum kl_copy_format format) {
     int ends[2];
-    char path[32];
     struct kl_err err;
     *o = (struct piped_file){0};
     assert_int_equal(pipe(ends), 0);
     o->fd = ends[0];
     o->feed = (struct feed){ends[1], text};
     pthread_create(&o->thread, NULL, run_feed, &o->feed);
-    snprintf(path, sizeof(path), "/dev/fd/%d", ends[0]);
-    assert_int_equal(kl_copy__open(path, NULL, &o->file, &err), KL_OK);
+    snprintf(o->path, sizeof(o->path), "/dev/fd/%d", ends[0]);
+    assert_int_equal(kl_copy__open(o->path, NULL, &o->file, &err), KL_OK);
     kl_copy_reader_init(&o->reader, &o->file.in, format);
     o->reader.names = &o->names;
 }
