@@ -274,7 +274,8 @@ test('no client sees a commit that an isolated leader loses', { list: 'test-long
 
 test('PUBLISH, ACK and STREAM writes under a policy do not stall the pipeline', { list: 'test-long' }, async (t) => {
   const links = new Links(4 * DELAY_MS);
-  const nodes = await startCluster({}, undefined, links);
+  // Without a lease, an isolated leader passes no request to its writer.
+  const nodes = await startCluster({ config: { 'cluster.lease_reads': true } }, undefined, links);
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   const leader = await findLeader(nodes);
   const root = leader.root();
