@@ -33,8 +33,10 @@ export function Conversation({ id, isNew, version }: Props) {
   const { messages, status, sendMessage, stop, regenerate } = useChat({ chat });
   const connection = useSyncExternalStore(chat.watch.subscribe, chat.watch.getSnapshot);
   const waiting = useWaitingWrites();
-  // A live query can show an unsent prompt only after its first result.
-  const unshown = connection.status === 'loading' ? waiting.filter((one) => valuesOf(one).conversation === id) : [];
+  // A live query can show an unsent prompt only after its first result, which `messages` can receive first.
+  const unshown = (connection.status === 'loading' ? waiting : []).filter(
+    (write) => valuesOf(write).conversation === id && !messages.some((one) => one.id === valuesOf(write).id),
+  );
   // The calls of Stop, Try again, Approve and Deny have the id of a message as a parameter.
   const isCallWaiting = waiting.some(
     ({ row, request }) => !row && messages.some((one) => request.params?.includes(one.id)),

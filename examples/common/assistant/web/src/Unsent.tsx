@@ -6,6 +6,7 @@ import { queue } from './client';
 import { Alert } from './ui';
 
 interface Values {
+  id?: string;
   conversation?: string;
   edit_of?: string;
   parts?: { text: string }[];
