@@ -43,7 +43,7 @@ function faultsFor(nodes: Server[], links: Links, disks: SmallDisk[]): Record<st
       return () => leader.start();
     },
     async stopped(leader) {
-      process.kill(leader.pid, 'SIGSTOP');
+      await leader.pause();
       return () => process.kill(leader.pid, 'SIGCONT');
     },
     async 'cut off'(leader) {

@@ -41,7 +41,7 @@ test('writes on other nodes do not wait for an isolated leader', { timeout: 40_0
 test('writes on other nodes do not wait for a paused leader', { timeout: 40_000 }, async () => {
   const leader = await findLeader(nodes);
   const others = nodes.filter((n) => n !== leader);
-  process.kill(leader.pid, 'SIGSTOP');
+  await leader.pause();
   try {
     await Promise.all(others.map((n, i) => insert(n, 10 + i)));
   } finally {

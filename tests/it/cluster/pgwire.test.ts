@@ -262,7 +262,7 @@ test('an advisory lock has at most one holder in the cluster, even if the leader
     ],
     ['f', 'f', 'f', 't', 't'],
   );
-  process.kill(leader.pid, 'SIGSTOP');
+  await leader.pause();
   try {
     await other.rows('SELECT pg_advisory_lock(2)');
   } finally {
@@ -297,7 +297,7 @@ test('a function waits for the advisory locks of followers, until they expire', 
   }
 
   await holder.rows('SELECT pg_advisory_lock(7)');
-  process.kill(followers[0].pid, 'SIGSTOP');
+  await followers[0].pause();
   try {
     assert.equal(await atLeader.value('SELECT take(7)'), '7');
   } finally {

@@ -113,7 +113,7 @@ for (const group of [0, 1]) {
     // After the previous test, a node refuses the subscription until it has heard from group 0 again.
     const subscribeToRooms = (node: Server) => eventually(() => subscribe(node, { s: 'SELECT * FROM rooms' }));
     const sockets = await Promise.all(others.map(subscribeToRooms));
-    process.kill(leader.pid, 'SIGSTOP'); // requests to a silent leader must time out, which is the slowest case
+    await leader.pause(); // requests to a silent leader must time out, which is the slowest case
     t.after(() => process.kill(leader.pid, 'SIGCONT'));
     await sleep(10_000); // longer than a group without contact keeps its subscriptions
     for (const socket of sockets) {

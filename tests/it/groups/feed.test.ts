@@ -131,6 +131,7 @@ describe('groups of one node', { concurrency: false }, () => {
       CREATE SHARED TABLE c.profiles (id UUID REFERENCES auth.users)`);
     await eventually(() => root.ok('SELECT * FROM auth.users'));
     await first.createUser(randomUUID());
+    assert.equal(await root.value('SELECT count(*) FROM auth.users'), '1');
 
     const wire = await Wire.connect(first, { user: 'root', password: first.rootToken() });
     const changes = [
@@ -142,7 +143,7 @@ describe('groups of one node', { concurrency: false }, () => {
       () => wire.rows(`BEGIN; ${set(5)}`).then(() => wire.rows('COMMIT')),
     ];
     for (const change of changes) {
-      process.kill(second.pid, 'SIGSTOP');
+      await second.pause();
       const changing = change();
       const waiting = sleep(200); // a change that does not wait has usually returned by then
       const hasReturned = await Promise.race([changing.then(() => true), waiting.then(() => false)]);

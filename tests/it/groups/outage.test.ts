@@ -91,7 +91,7 @@ test('while group 0 is silent, SHARED writes fail soon, and the other group repo
   await zero.root().all('CREATE TABLE votes (n INT); CREATE POLICY vote ON votes FOR INSERT WITH CHECK (true)');
   await ann.ok('INSERT INTO votes VALUES (1)');
   const wire = await Wire.connect(one, { user: 'ann', password: PASSWORD });
-  process.kill(zero.pid, 'SIGSTOP');
+  await zero.pause();
   t.after(() => process.kill(zero.pid, 'SIGCONT'));
   for (const limitMs of [5500, 3500]) {
     const [sql, began] = ['INSERT INTO votes VALUES (2)', Date.now()];
@@ -129,7 +129,7 @@ test('without the group of its own shard, a service account serves other users, 
 test('a joining server asks the client to retry with a valid token, and rejects a forged one', {
   list: 'qualify',
 }, async (t) => {
-  process.kill(zero.pid, 'SIGSTOP');
+  await zero.pause();
   t.after(() => process.kill(zero.pid, 'SIGCONT'));
   const [joining] = await launchGroup(cluster, 2, 1);
   t.after(() => joining.kill());

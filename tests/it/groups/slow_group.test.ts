@@ -303,7 +303,7 @@ describe('a slow group', { concurrency: false }, () => {
   test('a group that falls silent during migrations does not stop a third one', { list: 'qualify' }, async () => {
     const [two] = await addGroup(cluster);
     await root.all('CREATE USER TABLE x (id SERIAL PRIMARY KEY, n INT); CREATE USER TABLE y (id INT PRIMARY KEY)');
-    process.kill(two.pid, 'SIGSTOP');
+    await two.pause();
     try {
       await whileWriting(ann, 'x', async () => {
         const migration = 'BEGIN; ALTER TABLE x ADD a INT; ALTER TABLE y ADD a INT; ALTER TABLE x ADD CHECK (n > 0)';

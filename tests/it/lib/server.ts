@@ -332,6 +332,14 @@ export class Server {
     return cpuNs(this.threads(prefix));
   }
 
+  /** Sends SIGSTOP, and waits for its effect. On a busy machine, the threads can continue for milliseconds. */
+  async pause(): Promise<void> {
+    process.kill(this.pid, 'SIGSTOP');
+    while (this.threads('').some((thread) => /\) [RSD] /.test(readThreadFile(thread, 'stat') ?? ''))) {
+      await new Promise(setImmediate);
+    }
+  }
+
   alive(): boolean {
     return running.has(this.child);
   }
