@@ -999,13 +999,11 @@ enum kl_rc kl_live__live_kill(void *ctx, struct kl_slice live_id, struct kl_err 
 void kl_live__user_changed(void *ctx, struct kl_slice user);
 
 /* ---- loss of contact with group 0 (isolation.c) ---- */
-
-#define KL_LIVE__ISOLATED_MESSAGE "cannot get the current rows of SHARED tables from group 0; subscribe again later"
 /* Returns true if the subscription, or one of its policies, reads a table that passes the test. */
 bool kl_live__sub_reads_table(const struct kl_live__sub *s, bool (*test)(const struct kl_table *t));
 /* Ends a new subscription and returns false if it needs group 0, which is silent. Otherwise, the hub repeats that check
  * for as long as the subscription lasts. */
-bool kl_live__sub_check_isolation(struct kl_live__sub *s);
+bool kl_live__sub_check_isolation(struct kl_live__sub *s, const struct kl_live_subscribe *req);
 
 /* ---- shard moves (moves.c) ---- */
 #define KL_LIVE__FROZEN_POLL_MS 20

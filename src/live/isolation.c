@@ -41,7 +41,8 @@ static bool needs_group0(const struct kl_live__sub *s) {
 }
 
 static void end_isolated(struct kl_live__sub *s) {
-    kl_live__sub_end_retryable(s, "CLUSTER_UNAVAILABLE", KL_S(KL_LIVE__ISOLATED_MESSAGE));
+    kl_live__sub_end_retryable(s, "CLUSTER_UNAVAILABLE",
+        KL_S("cannot get the current rows of SHARED tables from group 0; subscribe again later"));
 }
 
 /* Ends all subscriptions of the event loop that need group 0. */
@@ -76,12 +77,15 @@ static void run_check(struct kl_task *t) {
     }
 }
 
-bool kl_live__sub_check_isolation(struct kl_live__sub *s) {
+bool kl_live__sub_check_isolation(struct kl_live__sub *s, const struct kl_live_subscribe *req) {
     struct kl_live__hub *h = s->client->hub;
     if (kl__owns_global_data(h->live->engine)) {
         return true;
     }
-    if (is_isolated(h) && needs_group0(s)) {
+
+    /* A client that resumes may have received newer rows from another group, and must not go back to older ones. */
+    bool resumes = req->keeps_rows || (s->options != NULL && s->options->from > 0);
+    if ((is_isolated(h) || (resumes && req->is_feed_behind)) && needs_group0(s)) {
         end_isolated(s);
         return false;
     }

@@ -141,6 +141,7 @@ struct kl_live_subscribe {
     bool deltas;         /* the client holds all rows, so an update may be relative to the previous version */
     bool keeps_rows;     /* the client keeps the rows of the subscription with this id, and accepts differences */
     bool has_older_form; /* the client has sent the id as query_id, and expects changes in the older form */
+    bool is_feed_behind; /* this group has failed to catch up with group 0 since the request arrived */
     struct kl_params params;
     struct kl_time_settings time;  /* applies to the query, but not to its policies */
     struct kl_slice client_ip;     /* address for the audit log; empty if unknown */

@@ -25,7 +25,6 @@
  *
  * A STREAM partition has no snapshot. Its rows are read up to the boundary _seq, and a row that expires meanwhile is
  * reported as a deletion. */
-#include "cluster/sharding/sharding.h"
 #include "live/reader.h"
 #include "storage/writer/cursors.h"
 
@@ -107,15 +106,9 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
     struct kl_slice user = kl_live__query_user(ld->group->query);
     *ret = true;
 
-    if (t->type == KL_TABLE_STREAM) {
+    /* A cursor above `upto` may come from a different history of the data, for example from before a restore. */
+    if (t->type == KL_TABLE_STREAM || ld->from > ld->upto) {
         return KL_OK;
-    }
-
-    /* A cursor above `upto` may come from a different history of the data, for example from before a restore. It may
-     * also come from a group with a newer copy of a SHARED table, and a resync would then take rows away. */
-    if (ld->from > ld->upto) {
-        bool may_lag = t->type == KL_TABLE_SHARED && kl_feed_is_behind(ld->live->engine);
-        return may_lag ? kl_fail(&ld->err, KL_E_CLUSTER_UNAVAILABLE, KL_LIVE__ISOLATED_MESSAGE) : KL_OK;
     }
 
     /* A resume cannot know the claims, the role or the columns with which the client received its rows on an earlier

@@ -262,7 +262,7 @@ void kl_live_observe(struct kl_live_client *c, const struct kl_live_subscribe *r
         kl_live__sub_fail(s, &err);
         return;
     }
-    if (!kl_live__sub_check_isolation(s)) {
+    if (!kl_live__sub_check_isolation(s, req)) {
         return;
     }
 

@@ -45,7 +45,7 @@ struct kl_feed_wait {
  * first two conditions are for groups other than 0. Copies *w. Any thread. */
 void kl_feed_await(struct kl_engine *e, const struct kl_feed_wait *w);
 
-/* Returns true if this node may lack recent global data, because a KL_FEED_CATCH_UP wait just failed. Any thread. */
+/* Returns true if this node may lack recent accounts, because a KL_FEED_CATCH_UP wait has just failed. Any thread. */
 bool kl_feed_is_behind(const struct kl_engine *e);
 /* Returns KL_E_CLUSTER_UNAVAILABLE for a service account or an administrator, if this group has been cut off from group
  * 0 for cluster.max_isolation_seconds. Such an account may have been dropped meanwhile. Any thread. */

@@ -124,11 +124,8 @@ void *kl__waiters_main(void *engine) {
 }
 
 bool kl_feed_is_behind(const struct kl_engine *e) {
-    if (kl__owns_global_data(e)) {
-        return false;
-    }
-    const struct kl__sharding_layer *g = e->sharding->layer;
-    return kl__is_joining(e) || g->is_group0_missing || kl_clock_mono_ms() - g->current_ms >= CATCH_UP_MS;
+    return !kl__owns_global_data(e) &&
+           (kl__is_joining(e) || kl_clock_mono_ms() - e->sharding->layer->current_ms >= CATCH_UP_MS);
 }
 
 enum kl_rc kl_feed_check_isolation(struct kl_engine *e, enum kl_role role, struct kl_err *err) {

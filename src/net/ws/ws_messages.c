@@ -314,6 +314,8 @@ static bool may_plan(struct kl_net__ws *ws, const struct kl_net__planning *job, 
     return true;
 }
 
+static bool is_feed_behind(const struct kl_net__ws *ws);
+
 /* Validates and starts one subscription. `problem` is the parse error of the enclosing message, or NULL. */
 static void subscribe_one(struct kl_net__ws *ws, const struct kl_net__planning *job,
     const struct kl_msg_subscription *m, const char *problem) {
@@ -350,6 +352,7 @@ static void subscribe_one(struct kl_net__ws *ws, const struct kl_net__planning *
                                       .deltas = o->deltas,
                                       .has_older_form = m->query_id.ptr != NULL,
                                       .keeps_rows = o->keep_rows,
+                                      .is_feed_behind = is_feed_behind(ws),
                                       .client_ip = kl_slice_str(ip)});
 }
 
@@ -711,7 +714,8 @@ struct kl_net__ws_queue {
     struct kl_delayed retry;
     struct kl_net__ws *ws; /* NULL once the connection has been destroyed */
     bool caught_up;
-    bool is_paused; /* the queue waits for an OIDC token or for `planning`, and no read barrier is in progress */
+    int missing_group; /* the result of the last wait for group 0; only set in other groups */
+    bool is_paused;    /* the queue waits for an OIDC token or for `planning`, and no read barrier is in progress */
     struct subscribing *planning; /* owned; may be NULL */
     bool retry_pending;           /* the retry timer is pending, and no read barrier is in progress */
     struct kl_buf texts;          /* queued messages, each prefixed with its length */
@@ -719,6 +723,11 @@ struct kl_net__ws_queue {
 };
 
 static void on_barrier_done(struct kl_task *t);
+
+/* Returns true if the wait for group 0 has failed for the message that is being handled. */
+static bool is_feed_behind(const struct kl_net__ws *ws) {
+    return !kl__owns_global_data(ws->transport.loop->net->options.engine) && ws->queue->missing_group >= 0;
+}
 
 static bool can_skip_barrier(const struct kl_net__loop *l) {
     return kl_net__loop_is_caught_up(l) && kl__owns_global_data(l->net->options.engine);
@@ -745,7 +754,8 @@ static void start_barrier(struct kl_net__ws_queue *q) {
     }
     q->barrier.run = start_read_barrier;
     kl_feed_await(l->net->options.engine,
-        &(struct kl_feed_wait){.condition = KL_FEED_CATCH_UP, .loop = l->loop, .then = &q->barrier});
+        &(struct kl_feed_wait){
+            .condition = KL_FEED_CATCH_UP, .loop = l->loop, .then = &q->barrier, .ret_missing = &q->missing_group});
 }
 
 static void retry_barrier(struct kl_task *t) {

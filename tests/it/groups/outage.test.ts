@@ -65,15 +65,20 @@ test('a group that lacks recent SHARED rows does not replace them with older one
   await one.start();
   const socket = await Socket.open(ann);
   t.after(() => socket.drop());
-  const resume = (id: string) =>
+  const resume = (id: string, sql = 'SELECT name FROM models') =>
     new Promise<Message>((done) => {
       socket.handlers.set(id, (m) => (m.type !== 'subscription_ack' || m.resync) && done(m));
-      socket.subscribe(id, 'SELECT name FROM models', { from });
+      socket.subscribe(id, sql, { from });
     });
 
-  const { code, retryable } = await resume('early');
+  const queries = ['SELECT name FROM models', 'SELECT count(*) FROM models', 'SELECT id FROM questions, models'];
+  const early = await Promise.all(queries.map((sql) => resume(sql, sql)));
+  const own = await resume('own', 'SELECT count(*) FROM questions');
   await zero.start();
-  assert.deepEqual([code, retryable], ['CLUSTER_UNAVAILABLE', true]);
+  for (const [i, { code, retryable }] of early.entries()) {
+    assert.deepEqual([code, retryable], ['CLUSTER_UNAVAILABLE', true], queries[i]);
+  }
+  assert.equal(own.resync, true);
   let attempts = 0;
   await eventually(async () => {
     const { rows } = await resume(`late ${attempts++}`);
