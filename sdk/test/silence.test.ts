@@ -62,7 +62,7 @@ describe('requests without a response', { concurrency: true }, () => {
 
   /** Creates a client of a new single server, which has written a row through a proxy. */
   async function connectToSingle(t: TestContext, more: Partial<ClientOptions>) {
-    const single = await Server.start();
+    const single = await Server.start({ config: { 'execution.transaction_timeout_ms': 30_000 } });
     await single.root().ok('CREATE USER TABLE t (id INT PRIMARY KEY)');
     const proxy = await Chaos.start(single.port, seeded('silence'));
     const client = createClient({
@@ -78,7 +78,7 @@ describe('requests without a response', { concurrency: true }, () => {
     });
     await client.insert('t', { id: 1 });
     await new Promise(setImmediate); // the connection returns to the pool
-    return { client, proxy, countRows: () => single.root().value('SELECT count(*) FROM t') };
+    return { client, proxy, single, countRows: () => single.root().value('SELECT count(*) FROM t') };
   }
 
   test('a lost request to a single server does not block the queue', { timeout: 30_000 }, async (t) => {
@@ -87,6 +87,19 @@ describe('requests without a response', { concurrency: true }, () => {
     proxy.injectFault('hold');
     await Promise.all([2, 3].map((id) => client.insert('t', { id })));
     assert.equal(await countRows(), '3');
+  });
+
+  test('a write is not refused while a copy of it can still commit', { timeout: 30_000 }, async (t) => {
+    const storage = await openAsyncStorage(createItems(new Map()));
+    const { client, single, countRows } = await connectToSingle(t, { queue: createQueue(), storage });
+    await single.root().all(`CREATE SEQUENCE runs;
+      CREATE FUNCTION fail_once() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
+        IF nextval('runs') = 1 THEN PERFORM pg_sleep(11); RAISE 'the first run fails'; END IF;
+        PERFORM pg_sleep(4);
+        RETURN 2;
+      END $$`);
+    await client.sql('INSERT INTO t SELECT fail_once()');
+    assert.equal(await countRows(), '2');
   });
 
   test('a request ends if a WebSocket cannot connect meanwhile', { list: 'test-long', timeout: 40_000 }, async (t) => {

@@ -54,6 +54,7 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
   let connectTimer: typeof timer;
   let hasHeaders = false;
   let hasCopies = false;
+  let failure: KalamError | undefined; // the original's error, which is final only if no copy succeeds
   const age = stopwatch();
 
   return new Promise<T>((done, fail) => {
@@ -114,12 +115,16 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
             end();
           },
           (error: KalamError) => {
-            if (!isCopy && hasCopies && copies === 'equal' && (error.retryable || error.status === 401)) {
-              abandon('did not respond in time'); // the error may show that the original has not run, but a copy may have
-            } else if (!isCopy) {
-              reject(error);
-            } else if (copies === 'equal' && !error.retryable && !hasHeaders) {
-              abandon('did not respond'); // the original may still succeed, so only a new attempt has the outcome
+            const mayCopyCommit = hasCopies && copies === 'equal';
+            failure ??= isCopy ? undefined : error;
+            if (!failure) {
+              if (mayCopyCommit && !error.retryable && !hasHeaders) {
+                abandon('did not respond'); // the original may still succeed, so only a new attempt has the outcome
+              }
+            } else if (mayCopyCommit && (error.retryable || error.status === 401)) {
+              abandon('did not respond in time'); // the error may show that this request has not run, but another may have
+            } else if (!mayCopyCommit || running.size === 0) {
+              reject(failure);
             }
           },
         );

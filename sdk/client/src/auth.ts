@@ -177,7 +177,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   }
 
   async function logIn({ user, password }: BasicAuthCredentials): Promise<LoginResponse> {
-    const options = { repeatable: servers.others > 0, isIdempotent: true };
+    const options = { repeatable: servers.others > 0, isIdempotent: true, isHedged: true };
     const response = await post<LoginResponse>(servers, '/v1/api/auth/login', { user, password }, options);
     ids.set(user, response.user.id);
     return response;

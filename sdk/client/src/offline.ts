@@ -433,7 +433,7 @@ function attachQueue(
         // An email address may pass to another user before the next login, so the writes get the id that it has had.
         const addressed = mine.filter((write) => write.user !== names[0] && tokens.ids.get(write.user) === names[0]);
         const updates = addressed.map((write) => ({ key: write.key, write: { ...write, user: names[0]!, epoch } }));
-        await (updates.length > 0 && outbox.change(updates));
+        await (updates.length > 0 && outbox.change(updates)); // even an empty change waits for the storage
       }
       if (outbox.lastUser === user) {
         outbox.user = outbox.lastUser = undefined;

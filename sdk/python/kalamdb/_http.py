@@ -9,13 +9,11 @@ import asyncio
 import errno
 import inspect
 import io
-import itertools
 import logging
 import os
 import random
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from ssl import SSLContext
 from weakref import WeakSet
@@ -288,21 +286,25 @@ class Servers:
         liveness = self._liveness[url]
         size = len(request.body) if isinstance(request.body, bytes) else 0
         is_large = callable(request.body) or size > 2 * _BYTES_PER_TICK
-        first_tick = 1 - int(request.waits / _TICK_SECONDS) - size // _BYTES_PER_TICK
+        tick = -int(request.waits / _TICK_SECONDS) - size // _BYTES_PER_TICK
         has_headers = asyncio.Event()
         original = asyncio.create_task(self._exchange(url, request, has_headers, started))
         sent, probes = {original}, []
         responses, missed = liveness.responses, 0
         liveness.uploads += is_large
         try:
-            for tick in itertools.count(first_tick):
+            while True:
+                tick += 1
                 done, _ = await asyncio.wait(sent, timeout=_TICK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
-                if original in done:
-                    break
                 for task in done:
                     sent.remove(task)
-                    with suppress(KalamError):  # The original may still succeed.
+                    try:
                         return task.result()
+                    except KalamError as error:
+                        # After the original has failed, a copy of a write can still commit.
+                        is_read = (request.safe_body or {}).get("read_only")
+                        if original not in sent and (not sent or is_read or error.retryable):
+                            raise
 
                 responses, missed = liveness.responses, (missed + 1) * (responses == liveness.responses)
                 if missed >= _SILENT_TICKS * (2 if liveness.uploads else 1):
@@ -314,10 +316,11 @@ class Servers:
                 may_be_balanced = len(self.urls) == 1 and not liveness.is_standalone
                 if tick in _COPY_TICKS and may_be_balanced and not has_headers.is_set() and (copy := request.copy()):
                     sent.add(asyncio.create_task(self._exchange(url, copy, asyncio.Event())))
-            return original.result()
         finally:
             liveness.uploads -= is_large
-            if unfinished := [task for task in (*sent, *probes) if task.cancel() or task is not original]:
+            if unfinished := [*sent, *probes]:
+                for other in unfinished:
+                    other.cancel()
                 await asyncio.gather(*unfinished, return_exceptions=True)
 
     async def _probe(self, url: str) -> None:

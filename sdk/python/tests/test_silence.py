@@ -6,7 +6,7 @@ import socket
 import pytest
 from conftest import SERVER, Proxy
 
-from kalamdb import AsyncKalam, KalamError, _http
+from kalamdb import AsyncKalam, Kalam, KalamError, _http
 
 pytestmark = pytest.mark.anyio
 
@@ -62,3 +62,19 @@ async def test_a_slow_statement_runs_once(proxy: Proxy) -> None:
     async with AsyncKalam(proxy.url) as db:
         await db.value("SELECT pg_sleep(1.5)")
         assert proxy.sent.count(b"pg_sleep") == 1
+
+
+async def test_a_write_does_not_fail_while_its_copy_can_commit(
+    admin: Kalam, table: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_http, "_STANDALONE", b"the server stands for a cluster")
+    admin.execute(f"CREATE SEQUENCE {table}_runs")
+    admin.execute(f"""CREATE FUNCTION {table}_fail_once() RETURNS TEXT SECURITY DEFINER LANGUAGE plpgsql AS $$ BEGIN
+        IF nextval('{table}_runs') = 1 THEN PERFORM pg_sleep(2); RAISE 'the first run fails'; END IF;
+        PERFORM pg_sleep(1.5);
+        RETURN 'once';
+    END $$""")
+    admin.execute(f"GRANT EXECUTE ON FUNCTION {table}_fail_once TO PUBLIC")
+    async with AsyncKalam(SERVER, repeat_writes=True) as db:
+        await db.execute(f"INSERT INTO {table} (body) SELECT {table}_fail_once()")
+        assert await db.value(f"SELECT count(*) FROM {table}") == 1
