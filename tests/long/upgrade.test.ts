@@ -15,7 +15,7 @@ import { cliBinary, makeStorageDir, makeTempDir, releaseBinary, Server } from '.
 import { describe, test } from '../it/lib/test.js';
 import { assertRepaired, createSuspectIndexes, NEEDS_UPGRADE, schemaChanges } from '../it/lib/upgrade.js';
 import { buildRelease, Chat } from './upgrade/chat.js';
-import { fileOf, migrate, readTables, templates } from './upgrade/projects.js';
+import { fileOf, migrate, readDefinitions, readTables, templates } from './upgrade/projects.js';
 
 const [previous, baseline] = [buildRelease('previous'), buildRelease('baseline')];
 const releases = { 27: previous, 26: baseline };
@@ -152,6 +152,12 @@ for (const [name, { released, current, namespace, messages, write }] of Object.e
         assert.deepEqual(Buffer.from(await (await fetch(node.url + link)).arrayBuffer()), fileOf(String(text)));
       }
     }
+
+    const fresh = await Server.start();
+    t.after(() => fresh.stop());
+    await fresh.createUser('backend', 'service');
+    migrate(fresh, cliBinary, project, join(import.meta.dirname, '../../examples', current));
+    assert.deepEqual(await readDefinitions(server.root()), await readDefinitions(fresh.root()));
   });
 }
 

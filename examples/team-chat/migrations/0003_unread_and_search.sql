@@ -79,7 +79,11 @@ CREATE OR REPLACE TRIGGER edit_mentions AFTER UPDATE OF body ON team.messages FO
   WHEN (NEW.body || OLD.body LIKE '%@%' OR NEW.body || OLD.body LIKE '%＠%') EXECUTE FUNCTION team.store_mentions();
 ALTER TOPIC team.questions DROP SOURCE team.messages;
 ALTER TOPIC team.questions ADD SOURCE team.messages ON INSERT WHERE body ~* '[@＠]assistant' AND sender <> 'backend';
-ALTER TOPIC team.questions SET (replace_on_restore = true);
+ALTER TOPIC team.questions SET (replace_on_restore = true, retention_seconds = DEFAULT);
+
+-- A source that version 0.2 has created gets the same defaults as a new one.
+ALTER TOPIC team.pushes DROP SOURCE team.devices;
+ALTER TOPIC team.pushes ADD SOURCE team.devices ON UPDATE WHERE message IS NOT NULL;
 
 -- Each entry has its room as a lexeme that no text can produce, so a search reads no message of another room. Because
 -- of the condition, writes do not evaluate the expression.

@@ -72,6 +72,14 @@ export function migrate(server: Server, kalam: string, dir: string, template: st
   execFileSync(kalam, ['migrate'], { cwd: dir, env });
 }
 
+/** Returns the statements that `kalam migrate --check` compares. */
+export async function readDefinitions(root: Client): Promise<string[]> {
+  const rows = await root.rows(`SELECT definition FROM kalam_definitions()
+    WHERE phase IN ('before_data', 'after_data') AND kind NOT IN ('user', 'storage_limit')`);
+  const definitions = rows.map(([definition]) => String(definition));
+  return definitions.filter((sql) => !sql.startsWith('ALLOW STATEMENT public.auto_')).sort();
+}
+
 /** Returns the rows of each stored table in a namespace. Those of a USER table are Ann's. */
 export async function readTables(root: Client, namespace: string): Promise<Record<string, object[]>> {
   const tables = await root.rows(

@@ -211,8 +211,7 @@ CREATE TOPIC app.work
   WITH (fair = true, visibility_timeout_seconds = 10, max_deliveries = 10, dead_letter = 'app.failed');
 ALTER TOPIC app.work ADD SOURCE app.steps ON INSERT;
 CREATE TOPIC app.unindexed
-  WITH (fair = true, visibility_timeout_seconds = 10, max_deliveries = 10, dead_letter = 'app.failed',
-    replace_on_restore = true);
+  WITH (fair = true, visibility_timeout_seconds = 10, max_deliveries = 10, dead_letter = 'app.failed');
 ALTER TOPIC app.unindexed ADD SOURCE app.notes ON INSERT WITH (payload = 'key');
 
 -- The writes and calls that the page can make with the SDK's methods. `kalam allow` lists its other SQL.

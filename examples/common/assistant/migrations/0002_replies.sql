@@ -174,3 +174,12 @@ RETURNS TABLE (name TEXT, body TEXT) LANGUAGE sql STABLE AS $$
                  ORDER BY row_number() OVER (PARTITION BY note ORDER BY id), id LIMIT 4)
   ORDER BY p.id;
 $$;
+
+-- Topics that version 0.2 has created get the same defaults as new ones. A restore also resets the indexer's queue.
+ALTER TOPIC app.failed SET (retention_seconds = DEFAULT);
+ALTER TOPIC app.work SET (retention_seconds = DEFAULT);
+ALTER TOPIC app.work DROP SOURCE app.steps;
+ALTER TOPIC app.work ADD SOURCE app.steps ON INSERT;
+ALTER TOPIC app.unindexed SET (retention_seconds = DEFAULT, replace_on_restore = true);
+ALTER TOPIC app.unindexed DROP SOURCE app.notes;
+ALTER TOPIC app.unindexed ADD SOURCE app.notes ON INSERT WITH (payload = 'key');
