@@ -56,6 +56,10 @@ static enum kl_rc record_format(const struct kl_config *c, struct kl_err *err) {
     if (stored >= format) {
         return KL_OK;
     }
+    if (stored > 0) {
+        kl_log_warn(
+            "server", "upgrading the data from format %u to %u, which older versions cannot open", stored, format);
+    }
     kl_autofree char *path = kl_xprintf("%s/format", c->storage_data_path);
     kl_autofree char *text = kl_xprintf("%u\n", format);
     return kl_file_write_atomic(path, kl_slice_str(text), 0600, err);
