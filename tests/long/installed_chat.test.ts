@@ -161,7 +161,7 @@ test('the chat is installable, opens offline, and keeps its queue through a rele
   // The unread room is cached, and is the only one that the page follows.
   await eventually(async () => assert.match(await readCachedRows(ben.page), /The train leaves/), WAIT_MS);
   const subscribed = "SELECT count(*) FROM system.live WHERE query LIKE '%FROM team.messages m%'";
-  assert.equal(await root.value(subscribed), '1');
+  await eventually(async () => assert.equal(await root.value(subscribed), '1'), WAIT_MS);
   await screenshot(ben.page, 'inbox');
   for (const path of await listCached(ben.page)) {
     assert.match(path, /^\/(assets\/.*|index\.html|registerSW\.js|manifest\.webmanifest|icon-\d+\.png|user)$/);
@@ -205,7 +205,7 @@ test('the chat is installable, opens offline, and keeps its queue through a rele
   buildRelease(chat.dir);
   ben = await launch();
   await ben.shows('nav h2', 'Team Chat');
-  process.kill(server.pid, 'SIGSTOP');
+  await server.pause();
   try {
     disconnect = await connect();
     await ben.page.reload();

@@ -36,7 +36,7 @@ async function deleteOne(node: Server): Promise<void> {
  * Fills all disks while the nodes are paused, so that the filler file cannot take reserved space that a node releases.
  */
 async function fillWhilePaused(): Promise<void> {
-  nodes.forEach((node) => process.kill(node.pid, 'SIGSTOP'));
+  await Promise.all(nodes.map((node) => node.pause()));
   try {
     await Promise.all(disks.map((disk) => disk.fill()));
   } finally {

@@ -135,7 +135,7 @@ describe('large operations through a follower', { concurrency: false }, () => {
     await eventually(async () => assert.ok((await count('l.imported')) > 0), timeoutMs);
     await nodes[1].restart();
     await transferLeadership(3);
-    process.kill(nodes[2].pid, 'SIGSTOP'); // pause the leader, so that it is killed with a request in flight
+    await nodes[2].pause(); // so that the leader is killed with a request in flight
     kalam.stdin.end(lines(batchRows, n));
     await findLeader(nodes.slice(0, 2));
     await nodes[2].kill();

@@ -137,7 +137,7 @@ test('transactions that span writer threads share their syncs', { singleGroup: '
       );
     }
     const before = await syncs();
-    process.kill(server.pid, 'SIGSTOP'); // so that the requests arrive together
+    await server.pause(); // so that the requests arrive together
     wires.forEach((wire) => wire.send(query('COMMIT')));
     process.kill(server.pid, 'SIGCONT');
     await Promise.all(wires.map((wire) => wire.until()));
