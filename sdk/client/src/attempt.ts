@@ -47,13 +47,12 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
     return Promise.reject(aborted(signal));
   }
   const liveness = livenessOf(url);
-  const mayBeBalanced = () => others === 0 && !liveness.isStandalone;
   const running = new Set<AbortController>();
   let timer: ReturnType<typeof setTimeout> | undefined;
   let suspectTimer: typeof timer;
   let connectTimer: typeof timer;
   let hasHeaders = false;
-  let hasCopies = false;
+  let hasEquals = false; // true once a copy that can commit has been sent
   let failure: KalamError | undefined; // the original's error, which is final only if no copy succeeds
   const age = stopwatch();
 
@@ -84,8 +83,10 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
         abandon(reason);
       }
     }
-    const onSilence = () => abandonSilent('is not responding');
-    const unwatch = liveness.watch({ isLarge: bytes > LARGE_BYTES, onSilence });
+    const unwatch = liveness.watch({
+      isLarge: bytes > LARGE_BYTES,
+      onSilence: () => abandonSilent('is not responding'),
+    });
     signal?.addEventListener('abort', onAbort);
 
     // After a network change, the probes succeed on new connections, while this request waits on an old one.
@@ -101,7 +102,7 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
     function start(isCopy: boolean): void {
       const request = new AbortController();
       running.add(request);
-      hasCopies ||= isCopy;
+      hasEquals ||= isCopy && copies === 'equal';
       const onHeaders = () => {
         hasHeaders ||= !isCopy;
         liveness.responded();
@@ -115,15 +116,13 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
             end();
           },
           (error: KalamError) => {
-            const mayCopyCommit = hasCopies && copies === 'equal';
-            failure ??= isCopy ? undefined : error;
-            if (!failure) {
-              if (mayCopyCommit && !error.retryable && !hasHeaders) {
-                abandon('did not respond'); // the original may still succeed, so only a new attempt has the outcome
-              }
-            } else if (mayCopyCommit && (error.retryable || error.status === 401)) {
-              abandon('did not respond in time'); // the error may show that this request has not run, but another may have
-            } else if (!mayCopyCommit || running.size === 0) {
+            if (!isCopy) {
+              failure = error;
+            }
+            // The error may show that this request has not run, but another one may have, or may still succeed.
+            if (hasEquals && (failure ? error.retryable || error.status === 401 : !error.retryable && !hasHeaders)) {
+              abandon('did not respond');
+            } else if (failure && !(hasEquals && running.size)) {
               reject(failure);
             }
           },
@@ -135,7 +134,7 @@ export function runAttempt<T>({ others, timeoutMs, requests }: Servers, url: str
       const times = [...COPY_AFTER_MS, BALANCED_TIMEOUT_MS, TIMEOUT_MS, timeoutMs ?? 0];
       const nextMs = Math.min(...times.filter((ms) => ms > elapsedMs));
       const act = () => {
-        const isBalanced = mayBeBalanced() && !hasHeaders;
+        const isBalanced = others === 0 && !liveness.isStandalone && !hasHeaders;
         if (nextMs >= ((timeoutMs ?? (isBalanced ? BALANCED_TIMEOUT_MS : TIMEOUT_MS)) || Infinity)) {
           return abandon(`did not respond within ${nextMs / 1000} seconds`);
         }
