@@ -218,6 +218,7 @@ describe('lifecycle', () => {
     await s.root().ok('SELECT 1');
     const status = readFileSync(`/proc/${s.pid}/status`, 'utf8');
     const own = Number(/RssAnon:\s+(\d+)/.exec(status)![1]); // excludes the pages of the executable and its libraries
+    await sleep(2000); // the watchdog keeps sampling for this long after the last statement
     const before = s.threadCpuNs(); // cpuMs() is too coarse: it rounds user and system time to 10 ms each
     await sleep(2000); // the measurement interval
     const usedMs = (s.threadCpuNs() - before) / 1e6;
