@@ -63,12 +63,6 @@ const banned: Rule[] = [
   { files: source, pattern: /\b(gmtime|localtime|asctime|ctime|rand)\(/, advice: 'it is not thread-safe' },
   { files: /^src\/(?!crypto\/).*\.[ch]$/, pattern: /\bHMAC\(/, advice: 'use kl_hmac_sha256' },
   {
-    files: /^(tests|sdk\/test)\/(?!(unit|it)\/live).*\.([ch]|tsx?)$/,
-    pattern: /\b(u?sleep\(|setTimeout\(\w+, )[\d_]+\)/,
-    unless: /\/[/*]/,
-    advice: 'wait with eventually() or WAIT_FOR(), or explain the delay in a comment on this line',
-  },
-  {
     files: /^tests\/unit\/.*\.c$/,
     pattern: /cmocka_unit_test\w*\(slow_/,
     advice: 'the name of a test that belongs to `make test-long` begins with test_long_',

@@ -72,7 +72,7 @@ async function run(title: string, nodes: Server[]): Promise<void> {
         for (let i = 1; i <= rounds; i++) await write(member, i);
       }),
     );
-    await eventually(() => assert.equal(delivered, count * receivers), 60_000);
+    await eventually(() => assert.equal(delivered, count * receivers));
     const us = used().map((after, i) => ((after - before[i]) / count).toFixed(0).padStart(5));
     console.log(`  ${label.padEnd(32)}${nodes.map((_, i) => `${us[2 * i]} (${us[2 * i + 1].trim()})`).join('  ')}`);
   }
@@ -114,9 +114,8 @@ async function measureWrites(): Promise<void> {
   await addGroup(cluster);
   const [zero] = cluster.groups[0];
   await zero.root().ok('CLUSTER DRAIN GROUP 0');
-  await eventually(
-    async () => assert.equal(await zero.root().value('SELECT count(*) FROM system.shards WHERE group_id = 0'), '0'),
-    120_000,
+  await eventually(async () =>
+    assert.equal(await zero.root().value('SELECT count(*) FROM system.shards WHERE group_id = 0'), '0'),
   );
   await run('two groups', cluster.groups.flat());
   await stopGroups(cluster);

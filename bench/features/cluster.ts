@@ -163,7 +163,7 @@ const allActive = (nodes: Server[]) =>
     if (active !== '3') {
       throw new Error(`${active} servers are active`);
     }
-  }, 60_000);
+  });
 
 let last = 0;
 /** Inserts a new row, trying the servers in turn until one succeeds, and returns the row's id. */
@@ -232,7 +232,7 @@ async function cutOff(): Promise<void> {
       if (seen.some((id) => id < newest)) {
         throw new Error(`${seen.filter((id) => id >= newest).length} of ${CLIENTS} clients see row ${newest}`);
       }
-    }, 60_000);
+    });
     took.push(performance.now() - from);
     links.heal();
     await Promise.all(clients.map((client) => client.disconnect()));

@@ -79,7 +79,7 @@ async function compareCpu(): Promise<void> {
   await theirs.rows('VACUUM ANALYZE notes');
   await eventually(async () => {
     assert.match(String(await ours.rows(`EXPLAIN ANALYZE ${search(`'absent'`)}`)), /Rows read: 0/);
-  }, 120_000);
+  });
 
   const run = async (db: Wire, name: string, value: string) =>
     assert.match((await db.exec(bind([value], name), execute(), sync)).at(-2)!, /^C /);
@@ -135,7 +135,7 @@ await eventually(async () => {
   if (Number(/Rows read: (\d+)/.exec(plan)![1]) > 300) {
     throw new Error('not indexed yet');
   }
-}, 120_000);
+});
 show('time to index 100,000 messages after the first search', `${Date.now() - started} ms`);
 
 const rare = await load(server, `SELECT id, body FROM t.m WHERE body @@ 'rare{r:4:0:9999}'`, 1);

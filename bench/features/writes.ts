@@ -52,7 +52,7 @@ async function withSubscribers(target: Target): Promise<Run> {
   return async (load) => {
     const before = delivered;
     const rate = await insert(load);
-    await eventually(() => assert.equal(delivered - before, load.clients * load.transactions! * MEMBERS), 60_000);
+    await eventually(() => assert.equal(delivered - before, load.clients * load.transactions! * MEMBERS));
     return rate;
   };
 }

@@ -21,7 +21,7 @@ export async function startServer([program, ...args]: string[], dir: string, url
   child.on('exit', (code, signal) => assert.fail(`${program} ${args[0]} exited with ${code ?? signal}`));
   // The server's workers must stop before its directory is removed.
   process.prependListener('exit', () => child.exitCode ?? child.signalCode ?? process.kill(-child.pid!, 'SIGKILL'));
-  await eventually(async () => assert.ok((await fetch(url)).ok), 120_000);
+  await eventually(async () => assert.ok((await fetch(url)).ok));
 }
 
 /** Returns the value of `read` for each server process that has not exited meanwhile. esbuild belongs to tsx. */

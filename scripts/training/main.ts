@@ -247,4 +247,4 @@ for (let round = 1; round <= ROUNDS; round++) {
 
 for (const wire of wires) wire.close();
 closeConnections();
-await server.stop(WAIT_MS); // The server writes its profile when it exits.
+await server.stop(); // The server writes its profile when it exits.

@@ -115,7 +115,7 @@ async function screenshot(name: string): Promise<void> {
 const bothShow = (selector: string, ...texts: string[]) =>
   Promise.all(
     [laptop, phone].map((page) =>
-      eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts), 20_000),
+      eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts)),
     ),
   );
 const stored = () =>

@@ -16,7 +16,7 @@ const LONG = { list: 'test-long' } as const;
 const PASSWORD = 'Long-Enough-7!';
 const PROMPTS = "SELECT parts -> 0 ->> 'text' FROM app.prompts ORDER BY position";
 const STATUSES = 'SELECT status FROM app.replies ORDER BY id';
-const until = (check: () => unknown) => eventually(check, 60_000);
+const until = (check: () => unknown) => eventually(check);
 
 let assistant: Assistant;
 let browser: Browser;

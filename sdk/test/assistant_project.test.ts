@@ -27,7 +27,7 @@ const root = resolve(import.meta.dirname, '../..');
 const read = (path: string) => readFileSync(join(root, path), 'utf8');
 const migration = (name: string) => read(`examples/common/assistant/migrations/${name}.sql`);
 const SCHEMA = migration('0001_start') + migration('0002_replies');
-const until = <T>(check: () => T) => eventually(check, 60_000);
+const until = <T>(check: () => T) => eventually(check);
 
 async function start(t: TestContext, mode: string) {
   const [server, model] = await Promise.all([

@@ -1055,7 +1055,7 @@ test('a room is marked when it opens, after a delay, when it closes, when the pa
     if (request.postData()?.includes('INTO team.marks')) sent.push(Number(request.postDataJSON().params[1]));
   });
   const hasMarked = (...numbers: number[]) =>
-    eventually(async () => assert.deepEqual([await seen(), sent], [[numbers.slice(-1)], numbers]), 40_000);
+    eventually(async () => assert.deepEqual([await seen(), sent], [[numbers.slice(-1)], numbers]));
   const closeRoom = () => page.getByRole('link', { name: 'Settings' }).click();
   async function receive(...texts: string[]) {
     for (const text of texts) {
@@ -1238,7 +1238,7 @@ test('scrolling continues beyond the limit on the size of a result', { list: 'te
   await eventually(async () => {
     await ada.page.locator('.older').evaluateAll(([element]) => element?.scrollIntoView());
     assert.equal(await ada.message('First').count(), 1);
-  }, 40_000);
+  });
   await ada.shows('[role=alert]');
   await ada.button('Back to the newest').waitFor();
   await ada.send('Still live');
@@ -1292,7 +1292,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
         const stored = await server.root().rows(`SELECT body FROM team.messages WHERE room = ${room}
           ORDER BY id DESC LIMIT ${Math.max(shown.length, user === ben ? 100 : 50)}`);
         assert.deepEqual(shown, stored.flat().reverse());
-      }, 40_000);
+      });
       const reactions = await server.root().rows("SELECT emoji || ' ' || count(*) FROM team.reactions GROUP BY emoji");
       await user.shows('.reaction', ...reactions.flat().map(String));
       await user.shows('.unread');
@@ -1328,7 +1328,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
   const maintenance = () =>
     server.root().rows(`SELECT live_id, maintenance, fallback_reason, complete_runs FROM system.live
       WHERE query LIKE '%team.messages%' AND user_id IN (SELECT id FROM team.people WHERE name <> 'Ada') ORDER BY 1`);
-  await eventually(async () => assert.equal((await maintenance()).length, 2), 40_000); // The contexts have ended.
+  await eventually(async () => assert.equal((await maintenance()).length, 2)); // The contexts have ended.
   const before = await maintenance();
   const question = 'Who wants to see the castle on Friday?';
 
@@ -1336,7 +1336,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     await eventually(async () => {
       await ada.field('Message').press('x');
       assert.deepEqual(await ben.texts('.typing'), ['Ada is typing…']);
-    }, 40_000);
+    });
     await ada.send(question);
     await cleo.act(question, 'Reply');
     await cleo.send('Count me in!');

@@ -241,11 +241,11 @@ test('a page follows one unread room at a time, and shows the draft of a room th
   const [browser, team] = await Promise.all([startBrowser(t), start(t)]);
   const { root, post, connect } = team;
   const ada = await openDevice(t, { browser, ...team }, 'ada@example.org');
-  const receives = (body: string) => eventually(() => assert.ok(ada.received.includes(`"body":"${body}"`)), 60_000);
+  const receives = (body: string) => eventually(() => assert.ok(ada.received.includes(`"body":"${body}"`)));
   const followed = "SELECT count(*)::int FROM system.live WHERE query LIKE '%AS reactions%'";
   await post('First').then(() => receives('First'));
   await post('Second', 2).then(() => receives('Second'));
-  await eventually(async () => assert.equal(await root.value(followed), 1), 20_000);
+  await eventually(async () => assert.equal(await root.value(followed), 1));
   await post('Next turn').then(() => receives('Next turn'));
 
   await ada.open('General');

@@ -62,7 +62,7 @@ async function openPage(server: Server, id: string, rooms: string[]) {
 }
 type User = Awaited<ReturnType<typeof openPage>>;
 
-test('the stored inbox equals the computed one, and an erasure leaves no copy', { timeout: 3_600_000 }, async (t) => {
+test('the stored inbox equals the computed one, and an erasure leaves no copy', async (t) => {
   const random = seeded('inbox');
   const server = await Server.start();
   const root = server.root();

@@ -135,7 +135,7 @@ async function run(t: TestContext, room: string): Promise<void> {
 }
 
 const timeout = 300_000;
-test("a slow phone loads a room although its user's budget is full", { timeout }, (t) => run(t, SMALL));
+test("a slow phone loads a room although its user's budget is full", (t) => run(t, SMALL));
 test('a slow phone stays connected far behind a room of the largest messages', { list: 'test-long', timeout }, (t) =>
   run(t, LARGE),
 );

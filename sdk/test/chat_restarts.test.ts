@@ -80,7 +80,7 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
   async function inviteOrRemove(): Promise<void> {
     isInvited = !isInvited;
     if (isInvited) {
-      const [{ code }] = await eventually(() => ada.client.sql`SELECT invitation AS code FROM team.rooms`, 60_000);
+      const [{ code }] = await eventually(() => ada.client.sql`SELECT invitation AS code FROM team.rooms`);
       await cleo.runWithRetries('SELECT team.join_room($1)', code);
     } else {
       await ada.runWithRetries("SELECT team.remove_member(1, 'cleo')");
@@ -137,7 +137,7 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
           name,
         );
         assert.deepEqual(watches.typing.getSnapshot().rows, [], `${name}: typing indicators have not expired`);
-      }, 20_000);
+      });
       assert.deepEqual(errors, [], name);
     }
     console.log(`${ids.length} messages`);

@@ -16,7 +16,7 @@ const PHONE = { viewport: { width: 390, height: 800 }, isMobile: true, hasTouch:
 const MENTIONING = ['@Ada', '_@ada_', '请问@Adaさん', '@Ada Smith and @Ada'];
 const OTHER = ['Hello', '@Ada Smith', '`see @Ada`', 'help@ada.io', '```\n@Ada\n```'];
 
-test('unread counts and mentions equal those of a model', { timeout: 3_600_000 }, async (t) => {
+test('unread counts and mentions equal those of a model', async (t) => {
   const [browser, server] = await Promise.all([
     openBrowser(),
     Server.start({ config: { 'security.user_statements': 'listed' } }),
@@ -76,7 +76,7 @@ test('unread counts and mentions equal those of a model', { timeout: 3_600_000 }
         assert.equal(await device.page.locator('article').count(), messages.length);
         await device.page.locator('.thread').evaluate((thread) => thread.scrollTo({ top: 0 }));
         assert.deepEqual(await device.texts('nav .unread, nav .mention'), []);
-      }, 40_000);
+      });
       await device.shows(
         'article mark.me',
         ...messages.flatMap(({ body, mentions }) => (mentions ? body.match(/@ada(?! S)/i)! : [])),
@@ -104,7 +104,7 @@ test('unread counts and mentions equal those of a model', { timeout: 3_600_000 }
       await eventually(async () => {
         const cache = await page.evaluate<string>(READ_CACHE);
         for (const part of parts) assert.ok(cache.includes(part), part);
-      }, 40_000);
+      });
       await network.setOnline(false);
     }
 

@@ -69,7 +69,7 @@ async function listeners(setup: Setup, signal: AbortSignal): Promise<Workload> {
         const results = await reports();
         errors = results.flatMap((one) => one.errors);
         assert.ok(errors.length > 0 || results.every(({ minReceived }) => minReceived === news), 'rows are missing');
-      }, 60_000);
+      });
       assert.deepEqual(errors, []);
       return `${3 * CONNECTIONS} connections received ${news} rows`;
     },
@@ -109,9 +109,8 @@ function conversation(setup: Setup, stopSignal: AbortSignal): Workload {
     async verify() {
       await Promise.race([
         work,
-        eventually(
-          async () => assert.equal(await count(setup, '(SELECT DISTINCT n FROM app.answers) AS once'), questions),
-          120_000,
+        eventually(async () =>
+          assert.equal(await count(setup, '(SELECT DISTINCT n FROM app.answers) AS once'), questions),
         ),
       ]);
       assert.deepEqual([errors, await count(setup, 'app.answers')], [[], questions]);
@@ -219,7 +218,7 @@ test('no error reaches an application while all servers are restarted', { timeou
     ];
     await runWorkloads(workloads, async () => {
       for (const node of [leader, ...nodes.filter((n) => n !== leader)]) {
-        await node.stop(60_000);
+        await node.stop();
         await node.start();
         await untilHealthy(nodes);
       }

@@ -198,7 +198,7 @@ test('the client reconnects immediately when the page comes online or becomes vi
   }
 });
 
-test('a silent connection is replaced although the clock is set back', { timeout: 30_000 }, async (t) => {
+test('a silent connection is replaced although the clock is set back', async (t) => {
   const { now } = Date;
   let isHeld = false;
   let pings = 0; // since the connection has become silent
@@ -220,7 +220,7 @@ test('a silent connection is replaced although the clock is set back', { timeout
   await new Promise<void>((done) => (onConnect = done));
 });
 
-test('connect() neither waits for the backoff nor for a stalled attempt', { timeout: 30_000 }, async (t) => {
+test('connect() neither waits for the backoff nor for a stalled attempt', async (t) => {
   const hour = 3_600_000;
   const options = { url: proxy.url, authProvider: auth, reconnectDelayMs: hour, maxReconnectDelayMs: hour };
   const errors: unknown[] = [];
@@ -242,7 +242,7 @@ test('connect() neither waits for the backoff nor for a stalled attempt', { time
   assert.deepEqual(errors, []);
 });
 
-test("connect() ends the queue's backoff", { timeout: 30_000 }, async (t) => {
+test("connect() ends the queue's backoff", async (t) => {
   await writer.query('CREATE TABLE sdk.queued (id INT PRIMARY KEY)');
   const storage = await openAsyncStorage(createItems(new Map()));
   const client = createClient({ url: server.url, authProvider: auth, queue: createQueue(), storage });

@@ -60,7 +60,7 @@ async function workUntil(enough: () => unknown, options: Options): Promise<void>
     ...options,
   });
   try {
-    await Promise.race([eventually(enough, 60_000), running.then(() => assert.fail('the consumer exited early'))]);
+    await Promise.race([eventually(enough), running.then(() => assert.fail('the consumer exited early'))]);
   } finally {
     stop.abort();
   }
@@ -291,7 +291,7 @@ test('a backlog of one key leaves the other handlers working, and only 1000 payl
     orderBy: ({ payload }) => fetched.add(payload) && payload.room,
     async onChange(_, { data, offset, message }) {
       if (offset === 0) {
-        await eventually(() => assert.equal(seen.length, 2), 15_000);
+        await eventually(() => assert.equal(seen.length, 2));
         await sleep(3500); // longer than a lease
       }
       nReadAgain += Number(!fetched.has(data));
@@ -320,7 +320,7 @@ test('a service account with FOR, which cannot read a message again, stores its 
   const seen: number[] = [];
   await consumer.run(async ({ message: { offset } }) => {
     if (offset === 0) {
-      await eventually(async () => assert.ok(Number(await leased()) > 1001), 15_000);
+      await eventually(async () => assert.ok(Number(await leased()) > 1001));
       await sleep(300); // time in which a worker without the limit would fetch the rest
       assert.ok(Number(await leased()) <= 1101);
     }

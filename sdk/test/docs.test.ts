@@ -162,7 +162,7 @@ test('the chat recipes produce the documented output in a browser', async (t) =>
   const site = await Site.start({ 'index.html': html, 'page.js': await bundle(program) }, server.url);
   t.after(() => site.stop());
   const view = await site.open(browser);
-  await eventually(async () => assert.ok(site.errors.length > 0 || (await view.innerText('body'))), 30_000);
+  await eventually(async () => assert.ok(site.errors.length > 0 || (await view.innerText('body'))));
   assert.deepEqual(site.errors, []);
   assert.equal(await view.innerText('body'), code.match(/(?<=expect\(\d+, .*; \/\/ ).*/g)!.join(' '));
 

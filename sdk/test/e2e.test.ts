@@ -413,7 +413,7 @@ test('two browser profiles share notes, including one written offline, and no pl
     server.url,
   );
   t.after(() => site.stop());
-  const shows = (page: Page, title: string) => eventually(async () => assert.equal(await page.title(), title), 30_000);
+  const shows = (page: Page, title: string) => eventually(async () => assert.equal(await page.title(), title));
   const laptop = await site.open(browser, `#${server.url},${fay.token}`);
   const phone = await site.open(browser, `#${server.url},${fay.token}`);
   const tab = await phone.context().newPage();

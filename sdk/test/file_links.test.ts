@@ -41,7 +41,7 @@ test('a link is renewed before it expires, without any write', { list: 'test-lon
   ]) {
     const links = new Set<string>();
     await collect(sql, links);
-    await eventually(async () => assert.ok(links.size >= 3), 10_000);
+    await eventually(async () => assert.ok(links.size >= 3));
     for (const link of [...links].slice(-2)) {
       assert.equal(await (await fetch(new URL(link, server.url))).text(), 'photo');
     }

@@ -17,10 +17,7 @@ const COPIES = 'examples/scale-chat/README.md#give-each-member-a-private-copy';
 const PUSH = 'docs/guides/push-notifications.md';
 
 const untilAcknowledged = (root: Client) =>
-  eventually(
-    async () => assert.equal(await root.value('SELECT sum(lag + in_flight) FROM system.topic_groups'), '0'),
-    60_000,
-  );
+  eventually(async () => assert.equal(await root.value('SELECT sum(lag + in_flight) FROM system.topic_groups'), '0'));
 
 test('only members send and receive private copies and their attachments', async (t) => {
   const server = await Server.start();
@@ -75,7 +72,7 @@ test('private copies arrive exactly once on two groups while the worker is kille
     }
     const [before] = await counts();
     const kill = await startWorker(COPIES, node);
-    await eventually(async () => assert.ok((await counts())[0] > before), 30_000).finally(kill);
+    await eventually(async () => assert.ok((await counts())[0] > before)).finally(kill);
     interruptions += Number(new Set(await counts()).size > 1);
   }
 

@@ -112,21 +112,21 @@ test(`live queries have every row exactly once after ${breaks} network faults`, 
       await write();
     }
     const hitsAttempt = random.chance(0.2);
-    await eventually(() => assert.ok(hitsAttempt || client.isConnected()), 20_000);
+    await eventually(() => assert.ok(hitsAttempt || client.isConnected()));
     const [wasUp, before] = [client.isConnected(), disconnects];
     // A connection attempt takes 15 seconds to time out, so the only fault injected during one is a reset.
     const kind = wasUp ? random.pick(faultKinds) : 'cut';
     const hit = chaos.injectFault(kind);
     done += Math.sign(hit);
     if (wasUp && hit > 0) {
-      await eventually(() => assert.ok(disconnects > before, `the client did not detect ${kind}`), 20_000);
+      await eventually(() => assert.ok(disconnects > before, `the client did not detect ${kind}`));
     }
     if (hit > 0 && done % 20 === 0) {
-      await eventually(() => Promise.all(checkers.map((w) => w.matchesSelect())), 20_000);
+      await eventually(() => Promise.all(checkers.map((w) => w.matchesSelect())));
     }
     assert.deepEqual(faults, []);
   }
-  await eventually(() => Promise.all(checkers.map((w) => w.matchesSelect())), 20_000);
+  await eventually(() => Promise.all(checkers.map((w) => w.matchesSelect())));
   assert.deepEqual(faults, []);
   console.log(`${nextId} rows, snapshots: ${checkers.map((w) => w.snapshots).join(', ')}`);
 });

@@ -114,7 +114,7 @@ test('offline writes are applied once and in order, even after their page has be
   await context.setOffline(false);
   await open(context);
   const all = [...Array.from({ length: 20 }, (_, i) => `a${i}`), 'noted', 'with'];
-  await eventually(async () => assert.deepEqual(await bodies(), all), 20_000);
+  await eventually(async () => assert.deepEqual(await bodies(), all));
   await context.close();
 });
 
@@ -124,7 +124,7 @@ test('every write from two tabs is applied exactly once when the server is kille
   const writing = pages.map((page, p) =>
     page.evaluate((name) => Promise.all(Array.from({ length: 40 }, (_, i) => insert(`${name}${i}`))), 'bc'[p]!),
   );
-  await eventually(async () => assert.ok((await bodies()).length > 45), 20_000);
+  await eventually(async () => assert.ok((await bodies()).length > 45));
   await server.kill();
   await server.start();
   await Promise.all(writing);

@@ -140,7 +140,7 @@ const KINDS = [
 
 async function write(ann: Client, value: string): Promise<void> {
   for (const table of ['app.rooms', 'app.notes']) {
-    await eventually(() => ann.ok(`INSERT INTO ${table} (id) VALUES ('${value}') ON CONFLICT DO NOTHING`), 30_000);
+    await eventually(() => ann.ok(`INSERT INTO ${table} (id) VALUES ('${value}') ON CONFLICT DO NOTHING`));
   }
   await streamsOf(ann).append('events', value);
   await streamsOf(ann).append(DOCUMENT, value);

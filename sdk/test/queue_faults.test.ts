@@ -215,7 +215,7 @@ test('a cached response to the probe does not hide that a key has expired', asyn
   assert.deepEqual([net.sent, second.refused()], [['next'], ['lost OUTCOME_UNKNOWN']]);
 });
 
-test('the claim of a closed page does not last longer if the clock is set back', { timeout: 30_000 }, async (t) => {
+test('the claim of a closed page does not last longer if the clock is set back', async (t) => {
   const net = await setUp(t);
   const first = await open(t);
   net.fault = 'lose';
@@ -363,7 +363,7 @@ async function fillStorage(t: TestContext, net: Awaited<ReturnType<typeof setUp>
   return { disk, queue, writes };
 }
 
-test('a queue that has filled AsyncStorage is sent completely', { timeout: 30_000 }, async (t) => {
+test('a queue that has filled AsyncStorage is sent completely', async (t) => {
   const net = await setUp(t);
   const { disk, queue, writes } = await fillStorage(t, net, 30);
   net.fault = '';
@@ -749,7 +749,7 @@ test('an unreadable file refuses its write, whose outcome is unknown after an at
   assert.deepEqual(await bodies(), ['attempted', 'next']);
 });
 
-test('a file that is never read refuses its write, and the queue continues', { timeout: 20_000 }, async (t) => {
+test('a file that is never read refuses its write, and the queue continues', async (t) => {
   await setUp(t, { 60000: 1 });
   imitateNative(t, new Map(), false);
   const { fetch } = globalThis;

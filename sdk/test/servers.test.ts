@@ -213,7 +213,7 @@ test('a client that is asked to move skips a server that does not respond', { li
   const log: string[] = [];
   const client = create({ url, onConnect: () => log.push('connected'), onDisconnect: () => log.push('lost') });
   await client.connect();
-  await eventually(() => assert.deepEqual(log, ['connected', 'connected']), 20_000);
+  await eventually(() => assert.deepEqual(log, ['connected', 'connected']));
 });
 
 test('a stopping node first moves its clients to another node, and accepts no new clients', async () => {
@@ -284,7 +284,7 @@ test('a client that has seen a recovered cluster ignores two nodes from before t
     assert.equal(recover(survivor).status, 0);
     links.isolate(3);
     await Promise.all(nodes.map((node) => node.start()));
-    await eventually(() => old[0]!.root().ok('INSERT INTO sdk.t VALUES (-1) ON CONFLICT DO NOTHING'), 30_000);
+    await eventually(() => old[0]!.root().ok('INSERT INTO sdk.t VALUES (-1) ON CONFLICT DO NOTHING'));
 
     let attempts = 0;
     const client = create({
@@ -303,16 +303,14 @@ test('a client that has seen a recovered cluster ignores two nodes from before t
     assert.deepEqual(await eventually(() => ids(old[0]!)), [-1]);
 
     await survivor.start();
-    await eventually(() => client.insert('sdk.t', { id: 1 }, { idempotencyKey: 'one' }), 30_000);
+    await eventually(() => client.insert('sdk.t', { id: 1 }, { idempotencyKey: 'one' }));
     await eventually(() => assert.deepEqual(seen, [1]));
     links.heal();
-    await eventually(
-      () =>
-        assert.deepEqual(
-          old.map((node) => node.alive()),
-          [false, false],
-        ),
-      30_000,
+    await eventually(() =>
+      assert.deepEqual(
+        old.map((node) => node.alive()),
+        [false, false],
+      ),
     );
     await client.disconnect();
   } finally {

@@ -53,7 +53,7 @@ async function follow(provide: () => AuthCredentials) {
 test('a token is renewed on the open connection before it expires', async () => {
   const { client, seen, ids } = await follow(() => Auth.jwt(token('ann', 4)));
   const begin = Date.now();
-  await eventually(() => assert.ok(Date.now() - begin > 4000), 6000); // wait until the first token has expired
+  await eventually(() => assert.ok(Date.now() - begin > 4000)); // wait until the first token has expired
   await eventually(() => assert.ok(seen.calls >= 3, `the provider was called ${seen.calls} times`));
   await client.query('INSERT INTO s.t VALUES (1)');
   await eventually(() => assert.equal(ids(), '1'));

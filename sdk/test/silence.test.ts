@@ -48,7 +48,7 @@ function loseServer(proxy: Chaos, isBalanced: boolean): void {
 const count = async (word: string) => await server.root().value('SELECT count(*) FROM sdk.t WHERE word = $1', [word]);
 
 describe('requests without a response', { concurrency: true }, () => {
-  test('a busy client sends no copy of a slow request to a single server', { timeout: 30_000 }, async (t) => {
+  test('a busy client sends no copy of a slow request to a single server', async (t) => {
     const single = await Server.start({ config: { 'execution.query_threads': 4 } });
     const client = createClient({ url: single.url, auth: Auth.jwt(single.rootToken()), logLevel: LogLevel.None });
     const traffic = setInterval(() => client.sql('SELECT 1'), 300);
@@ -81,7 +81,7 @@ describe('requests without a response', { concurrency: true }, () => {
     return { client, proxy, single, countRows: () => single.root().value('SELECT count(*) FROM t') };
   }
 
-  test('a lost request to a single server does not block the queue', { timeout: 30_000 }, async (t) => {
+  test('a lost request to a single server does not block the queue', async (t) => {
     const storage = await openAsyncStorage(createItems(new Map()));
     const { client, proxy, countRows } = await connectToSingle(t, { queue: createQueue(), storage });
     proxy.injectFault('hold');
@@ -89,7 +89,7 @@ describe('requests without a response', { concurrency: true }, () => {
     assert.equal(await countRows(), '3');
   });
 
-  test('a write is not refused while a copy of it can still commit', { timeout: 30_000 }, async (t) => {
+  test('a write is not refused while a copy of it can still commit', async (t) => {
     const storage = await openAsyncStorage(createItems(new Map()));
     const { client, single, countRows } = await connectToSingle(t, { queue: createQueue(), storage });
     await single.root().all(`CREATE SEQUENCE runs;
@@ -114,7 +114,7 @@ describe('requests without a response', { concurrency: true }, () => {
 
   for (const repeatWrites of [true, false]) {
     const outcome = repeatWrites ? 'is sent again' : 'reports an unknown outcome';
-    test(`after a network change, a write to a single server ${outcome}`, { timeout: 30_000 }, async (t) => {
+    test(`after a network change, a write to a single server ${outcome}`, async (t) => {
       const { client, proxy, countRows } = await connectToSingle(t, { pingIntervalMs: 500, repeatWrites });
       const watch = client.watch('SELECT * FROM t');
       t.after(watch.subscribe(() => undefined));
@@ -127,7 +127,7 @@ describe('requests without a response', { concurrency: true }, () => {
     });
   }
 
-  test('an unsafe request that never connected is sent to the next server', { timeout: 30_000 }, async (t) => {
+  test('an unsafe request that never connected is sent to the next server', async (t) => {
     // A TLS handshake without a response is a connection that never completes, like one to a server without power.
     const dead = createServer((socket) => t.after(() => socket.destroy())).listen(0, '127.0.0.1');
     t.after(() => dead.close());
@@ -144,7 +144,7 @@ describe('requests without a response', { concurrency: true }, () => {
   });
 
   for (const [name, n] of Object.entries({ 'with several URLs': 2, 'behind a load balancer': 1 })) {
-    test(`${name}, the queue and its watch resume`, { timeout: 30_000 }, async (t) => {
+    test(`${name}, the queue and its watch resume`, async (t) => {
       const storage = await openAsyncStorage(createItems(new Map()));
       const { client, proxy } = await connect(t, n, { queue: createQueue(), storage, pingIntervalMs: 4000 });
       const watch = client.watch('SELECT * FROM sdk.t WHERE word = $1', [name]);
@@ -154,10 +154,10 @@ describe('requests without a response', { concurrency: true }, () => {
       await Promise.all([1, 2].map(() => client.insert('sdk.t', { word: name })));
       assert.equal(await count(name), '2');
       await server.root().ok('INSERT INTO sdk.t (word) VALUES ($1)', [name]);
-      await eventually(() => assert.equal(watch.getSnapshot().rows.length, 3), 15_000);
+      await eventually(() => assert.equal(watch.getSnapshot().rows.length, 3));
     });
 
-    test(`${name}, queries and logins succeed`, { timeout: 30_000 }, async (t) => {
+    test(`${name}, queries and logins succeed`, async (t) => {
       const [reader, user] = [await connect(t, n), await connect(t, n, { auth: Auth.basic('ann', PASSWORD) })];
       loseServer(reader.proxy, n === 1);
       loseServer(user.proxy, n === 1);
@@ -165,7 +165,7 @@ describe('requests without a response', { concurrency: true }, () => {
       assert.deepEqual([rows[0].n, typeof login.access_token], [1, 'string']);
     });
 
-    test(`${name}, an unsafe request is not sent again`, { timeout: 30_000 }, async (t) => {
+    test(`${name}, an unsafe request is not sent again`, async (t) => {
       const { client, proxy } = await connect(t, n, n === 1 ? { requestTimeoutMs: 10_000 } : {});
       const word = `unsafe ${n}`;
       await new Promise(setImmediate); // the connection returns to the pool
@@ -174,7 +174,7 @@ describe('requests without a response', { concurrency: true }, () => {
       assert.equal(await count(word), '0');
     });
 
-    test(`${name}, a slow write completes once`, { timeout: 30_000 }, async (t) => {
+    test(`${name}, a slow write completes once`, async (t) => {
       const { client } = await connect(t, n, { repeatWrites: true });
       const [keyed, plain] = [`keyed ${n}`, `plain ${n}`];
       await Promise.all([

@@ -73,7 +73,7 @@ test('all tabs share one connection, and another tab takes it over without losin
   await context.close();
 });
 
-test('if the shared connection is silent, the waiting requests of every tab end', { timeout: 60_000 }, async (t) => {
+test('if the shared connection is silent, the waiting requests of every tab end', async (t) => {
   const bob = await server.createUser('bob', 'dba');
   await bob.all("TRUNCATE sdk.notes; INSERT INTO sdk.notes VALUES (1, 'x')");
   const context = await browser.newContext();
@@ -116,7 +116,7 @@ test('a tab takes over from a suspended leader, which then follows it and repeat
         .then(() => undefined)`);
   }
   const received = (ids: number[], by: Page[]) =>
-    eventually(() => Promise.all(by.map(async (page) => assert.deepEqual(await page.evaluate('ids'), ids))), 35_000);
+    eventually(() => Promise.all(by.map(async (page) => assert.deepEqual(await page.evaluate('ids'), ids))));
   await received([1], pages);
 
   const [older, ...others] = pages;

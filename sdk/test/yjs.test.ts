@@ -173,13 +173,11 @@ test('three clients converge after random edits, disconnections, reloads and com
   const late = open(0);
   await late.synced();
   assert.deepEqual([...textOf(late)].sort(), [...expected].sort());
-  await eventually(
-    () =>
-      assert.deepEqual(
-        editors.map(textOf),
-        editors.map(() => textOf(late)),
-      ),
-    30_000,
+  await eventually(() =>
+    assert.deepEqual(
+      editors.map(textOf),
+      editors.map(() => textOf(late)),
+    ),
   );
 });
 
@@ -204,7 +202,7 @@ test('a typed document of 20,000 characters opens with less than 50 KB', { list:
   const writer: KalamProvider = open(1, new Y.Doc(), { text: { column: 'plain', value: () => textOf(writer) } });
   await writer.synced();
   writer.doc.getText().insert(0, '!');
-  await eventually(async () => assert.ok((await size()) < 50_000), 30_000);
+  await eventually(async () => assert.ok((await size()) < 50_000));
   const reader = open(2);
   await reader.synced();
   assert.equal(textOf(reader).length, 20_000);
@@ -302,7 +300,7 @@ test('the text is sent again after a network error, and never to an encrypted co
   assert.deepEqual(await copy(), [['copy']], 'synced() waits for the text');
   text.value = () => 'later';
   providers[0].doc.getText().insert(0, 'b');
-  await eventually(async () => assert.deepEqual(await copy(), [['later']]), 30_000);
+  await eventually(async () => assert.deepEqual(await copy(), [['later']]));
 
   const client = createClient({ url: server.url, keys: createKeys({ 'app.docs': { columns: ['Plain'] } }) });
   const target = { table: 'app.docs', column: 'content', key };

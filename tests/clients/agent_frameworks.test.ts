@@ -63,7 +63,7 @@ test('a page shows a running thread and approves a call, and its user can be exp
   });
   const exited = once(backend, 'exit');
   t.after(() => backend.kill('SIGKILL'));
-  await eventually(() => fetch(`http://127.0.0.1:${port}`), 120_000);
+  await eventually(() => fetch(`http://127.0.0.1:${port}`));
   const browser = await openBrowser();
   t.after(() => browser.close());
   const page = await browser.newPage();

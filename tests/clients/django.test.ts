@@ -83,7 +83,7 @@ testExample('Django', { skip: missing('python') }, async (example) => {
   });
   try {
     const browser = new Browser(`http://${address}/admin/`);
-    await eventually(() => browser.open('login/'), 60_000);
+    await eventually(() => browser.open('login/'));
     await useAdmin(browser);
   } finally {
     site.kill();

@@ -70,7 +70,7 @@ export class Broker extends Kafka {
   }
 
   async createTopic(name: string): Promise<void> {
-    await eventually(async () => assert.match(await this.kcat(['-L', '-t', name]), /partition 3, leader 1/), 120_000);
+    await eventually(async () => assert.match(await this.kcat(['-L', '-t', name]), /partition 3, leader 1/));
   }
 
   /** Runs a command of KafkaTool.java. */

@@ -19,7 +19,7 @@ test('AWS KMS holds the master key', { skip: missing('aws') }, async (t) => {
     AWS_ACCESS_KEY_ID: 'test',
     AWS_SECRET_ACCESS_KEY: 'test',
   };
-  await eventually(() => fetch(env.AWS_ENDPOINT_URL), 60_000);
+  await eventually(() => fetch(env.AWS_ENDPOINT_URL));
   const key = JSON.parse(execFileSync('aws', ['kms', 'create-key'], { env, encoding: 'utf8' })).KeyMetadata.Arn;
   const script = join(root, 'deploy/package/kms.sh');
 

@@ -93,7 +93,7 @@ describe('a bucket with versioning in SeaweedFS', { skip: missing('seaweedfs'), 
     }
     options.push(`-filer.localSocket=${dir}/filer.sock`, `-s3.localSocket=${dir}/s3.sock`);
     weed = spawn(installed('seaweedfs', 'env/bin/weed'), ['server', ...options], { cwd: dir, stdio: 'ignore' });
-    await eventually(() => requestOk('PUT', ''), 120_000);
+    await eventually(() => requestOk('PUT', ''));
     await requestOk(
       'PUT',
       '?versioning=',

@@ -56,7 +56,7 @@ class Writer {
 
   async progress(): Promise<void> {
     const goal = this.acknowledged.length + 5;
-    await eventually(() => assert.ok(this.acknowledged.length >= goal, String(this.errors.at(-1))), 60_000);
+    await eventually(() => assert.ok(this.acknowledged.length >= goal, String(this.errors.at(-1))));
   }
 
   async verify(): Promise<void> {
@@ -159,7 +159,7 @@ test('the chart installs, scales and restarts a cluster without losing a write',
   await untilShares(256, 0);
   await root.query('CLUSTER REMOVE GROUP 1');
   await upgrade('groups=1');
-  await eventually(() => assert.deepEqual(exits, Array(12).fill(0)), 90_000);
+  await eventually(() => assert.deepEqual(exits, Array(12).fill(0)));
   await report('removed the group');
   await Promise.all(writers.map((writer) => writer.verify()));
 });

@@ -62,7 +62,7 @@ export async function startControlPlane(): Promise<void> {
      --disable-admission-plugins=ServiceAccount,TaintNodesByCondition`,
   );
   start('kubectl', 'proxy');
-  await eventually(() => api('services/kubernetes'), 180_000);
+  await eventually(() => api('services/kubernetes'));
   const common = '--kubeconfig=kubeconfig --leader-elect=false --secure-port=0';
   start('kube-scheduler', common);
   start(

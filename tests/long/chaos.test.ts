@@ -78,7 +78,7 @@ class Faults {
     for (const node of nodes) {
       await untilHealthy(nodes);
       log(`restart node ${this.idOf(node)}`);
-      await node.stop(60_000);
+      await node.stop();
       await node.start();
       this.count('graceful restarts');
     }
@@ -136,7 +136,7 @@ class Mover {
   ) {}
 
   async run(): Promise<void> {
-    await eventually(async () => assert.ok(await this.countMoves()), 60_000);
+    await eventually(async () => assert.ok(await this.countMoves()));
     for (let turn = 1; !this.isStopping; turn++) {
       const group = this.random.pick(GROUPS);
       if (turn % 50 === 10) {
@@ -146,7 +146,7 @@ class Mover {
       } else if (turn % 50 === 20) {
         this.counts.drains += Number(await this.execute(`DRAIN GROUP ${group}`));
         await sleep(3000); // lets some moves complete
-        await eventually(async () => assert.ok(await this.execute(`RESUME GROUP ${group}`)), 120_000);
+        await eventually(async () => assert.ok(await this.execute(`RESUME GROUP ${group}`)));
       } else {
         const [shard, owner] = this.random.pick([...this.owners]);
         const target = (Number(owner) + this.random.range(1, 2)) % 3;
@@ -227,7 +227,7 @@ test('nine servers survive moves, kills, pauses, partitions and a rolling restar
 
   // No move is stuck, and no shard is lost.
   const root = cluster.groups[0][0].root();
-  await eventually(() => root.ok('CLUSTER REBALANCE SHARDS'), 60_000);
+  await eventually(() => root.ok('CLUSTER REBALANCE SHARDS'));
   await eventually(async () => {
     const groups = await root.rows('SELECT status, shards FROM system.raft_groups ORDER BY shards');
     assert.deepEqual(groups.flat(), ['active', 85, 'active', 85, 'active', 86]);

@@ -141,7 +141,7 @@ for (const name of process.env.KL_IT_TOPOLOGY?.split(',') ?? Object.keys(TOPOLOG
   test(`the mixed load keeps the chat's invariants, and causes no unexplained error: ${name}`, async (t) => {
     const nodes = await TOPOLOGIES[name].start();
     // The pages' sockets are still open, which must not prevent a clean shutdown.
-    t.after(() => Promise.all(nodes.map((node) => node.stop(SETTLE_MS))));
+    t.after(() => Promise.all(nodes.map((node) => node.stop())));
     const chat = await Chat.start(t, nodes, seeded('mixed load'));
     const messages = new Messages(chat);
 

@@ -199,10 +199,8 @@ test('a subscription to 12 MB that is read at 16 KB/s does not block an erasure'
   socket.subscribe('slow', 'SELECT * FROM n.texts', {});
   await socket.take(1);
   await root.ok("DROP USER 'victim' IMMEDIATELY");
-  await eventually(
-    async () =>
-      assert.ok((await root.objects("SELECT done_at FROM system.erasures WHERE user_id = 'victim'"))[0]?.done_at),
-    30_000,
+  await eventually(async () =>
+    assert.ok((await root.objects("SELECT done_at FROM system.erasures WHERE user_id = 'victim'"))[0]?.done_at),
   );
   assert.equal(socket.closed, undefined);
   line.stop();

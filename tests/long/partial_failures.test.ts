@@ -73,7 +73,7 @@ async function startServers(): Promise<Server[]> {
   );
 
   // The root token works only on its own machine, so the test uses an administrator's token instead.
-  const { token } = await eventually(() => servers[0].login('root', password), 60_000);
+  const { token } = await eventually(() => servers[0].login('root', password));
   for (const server of servers) server.rootToken = () => token;
   await untilHealthy(servers);
   return servers;

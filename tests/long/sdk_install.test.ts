@@ -51,8 +51,8 @@ for (const [source, specifier] of [
     t.after(() => void program.kill());
     let output = '';
     program.stdout.on('data', (text) => (output += text));
-    await eventually(async () => assert.deepEqual(await readBodies(), ['Hello']), 60_000);
-    await eventually(() => assert.match(output, /body: 'Hello'/), 60_000);
+    await eventually(async () => assert.deepEqual(await readBodies(), ['Hello']));
+    await eventually(() => assert.match(output, /body: 'Hello'/));
     assert.equal(program.exitCode, null);
     program.kill();
 

@@ -175,7 +175,7 @@ const problemsOf = async (node: Server) =>
 async function untilRecovered(): Promise<void> {
   await untilActive(nodes, 0);
   await untilActive(nodes, 1);
-  await eventually(() => root.all(migration().join(';')), 60_000);
+  await eventually(() => root.all(migration().join(';')));
 }
 
 describe('two distant groups', { concurrency: false }, () => {
@@ -188,7 +188,7 @@ describe('two distant groups', { concurrency: false }, () => {
         env: { ...slowSync, KL_BLOCK_SYNC: syncFile('block', group), KL_DELAY_SYNC: syncFile('delay', group) },
       });
     root = (await start(0))[0].root();
-    await eventually(() => root.ok('CLUSTER ENABLE SHARDING'), 30_000);
+    await eventually(() => root.ok('CLUSTER ENABLE SHARDING'));
     await root.all(SCHEMA);
     for (let i = 0; i < LOGINS_PER_SEC; i++) {
       await cluster.groups[0][0].createUser(`visitor${i}`);
@@ -347,7 +347,7 @@ describe('two distant groups', { concurrency: false }, () => {
     t.after(() => wire.close());
     await wire.rows(migration().slice(0, 2).join(';'));
     const update = residents[1].ok("UPDATE messages SET body = 'hello' WHERE true");
-    await eventually(async () => assert.ok((await problemsOf(nodes[1])).includes('table_locked')), 30_000);
+    await eventually(async () => assert.ok((await problemsOf(nodes[1])).includes('table_locked')));
     await sleep(500); // the alert needs a wait of more than five seconds
     const scrape = await scrapeAll(nodes.map((node) => node.url));
     await wire.rows('ROLLBACK');
@@ -371,6 +371,6 @@ describe('two distant groups', { concurrency: false }, () => {
     await eventually(async () => {
       const problems = (await Promise.all(nodes.map(problemsOf))).flat();
       assert.doesNotMatch(problems.join(), /disk_s|server_away|feed_behind|table_locked/);
-    }, 60_000);
+    });
   });
 });

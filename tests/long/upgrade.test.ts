@@ -20,7 +20,7 @@ import { fileOf, migrate, readDefinitions, readTables, templates } from './upgra
 const [previous, baseline] = [buildRelease('previous'), buildRelease('baseline')];
 const releases = { 28: previous, 26: baseline };
 const previousBinary = previous.binary;
-const soon = <T>(attempt: () => T | Promise<T>) => eventually(attempt, 60_000);
+const soon = <T>(attempt: () => T | Promise<T>) => eventually(attempt);
 
 async function assertCompletes(node: Server, sql: string): Promise<void> {
   const job = await runJob(node.root(), sql);

@@ -56,7 +56,7 @@ class Notes {
     // Small commits fill the memtable, which RocksDB flushes.
     const before = storeFiles(server, '.sst');
     for (let i = 0; i < 8; i++) await this.insert(server, 64, 8192);
-    await eventually(async () => assert.ok(storeFiles(server, '.sst').some((name) => !before.includes(name))), 60_000);
+    await eventually(async () => assert.ok(storeFiles(server, '.sst').some((name) => !before.includes(name))));
 
     // A single server writes the table files of a large commit itself. Dropping a table deletes a range of keys.
     await this.insert(server, 21_000);
@@ -142,10 +142,10 @@ async function transferSnapshot(from: string, to: string, config: Config): Promi
   await eventually(async () => {
     await notes.insert(leader, 8, 8192);
     for (const node of [leader, follower]) assert.ok((await logIndex(node, 'purged')) > missed);
-  }, 60_000);
+  });
 
   await lagging.start();
-  await eventually(async () => assert.match(readFileSync(lagging.logFile, 'utf8'), /installed the snapshot/), 60_000);
+  await eventually(async () => assert.match(readFileSync(lagging.logFile, 'utf8'), /installed the snapshot/));
   await untilHealthy(nodes);
   await makeLeader(lagging);
   await notes.insert(lagging, 200);

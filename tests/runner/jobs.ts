@@ -109,7 +109,7 @@ function nodeJobs(bundles: string, suite: string, directory: string, long: boole
   return filesIn(directory, /\.test\.tsx?$/).map((file) => {
     const source = join(directory, file);
     const header = readHeader(source);
-    const needsQuiet = long && header.needsQuiet;
+    const needsQuiet = suite === 'thresholds' || (long && header.needsQuiet);
     return {
       ...header,
       name: `${suite}/${file.replace(/\.test\.tsx?$/, '')}`,
@@ -164,7 +164,7 @@ function movingJobs(jobs: Job[]): Job[] {
 export function findJobs(build: string, long: boolean): Job[] {
   const bundles = join(build, BUNDLES);
   const suites = { it: 'tests/it', sdk: 'sdk/test', ui: 'ui/test' };
-  const longSuites = long ? { long: 'tests/long', clients: 'tests/clients' } : {};
+  const longSuites = long ? { long: 'tests/long', clients: 'tests/clients', thresholds: 'bench/thresholds' } : {};
   const files = [
     { name: 'check', command: ['node_modules/.bin/tsx', 'scripts/check.ts'], count: countSummaryLine },
     ...nativeJobs(build),

@@ -88,6 +88,10 @@ const regressJob = () => script('regress', 'scripts/test-regress.sh', 120, { set
 const shardingJobs = (all: Job[]) =>
   repeat('sharding', below(all, 'sharded/', 'moving/'), { env: 'KL_IT_SCALE=10', slowdown: 2 });
 
+/** Returns the measurements of bench/thresholds, which need a quiet machine. */
+const thresholdJobs = (all: Job[]) =>
+  repeat('bench', below(all, 'thresholds/'), { env: 'KL_IT_LONG=1', setup: SCENARIOS, seconds: 60 });
+
 /** Returns the jobs that need new machines. */
 function releaseJobs(setupSeconds: number): LongJob[] {
   const options = { alone: true, needsRoot: true };
@@ -131,6 +135,7 @@ export function longJobs(all: Job[]): LongJob[] {
     script('simulator', 'build/release/tests/sim/sim --seconds 300', 320),
     ...repeat('suite', below(all, 'sql/', 'it/', 'encrypted/', 'sdk/', 'ui/', 'unit/', 'sim/'), { env }),
     ...shardingJobs(all),
+    ...thresholdJobs(all),
     ...repeat('clients', below(all, 'clients/'), { env, setup: CLIENTS, seconds: 240 }),
     ...repeat('models', declaring(all, 'test-long: models'), onThreeNodes),
     ...repeat('checkers', declaring(all, 'test-long: checkers'), onThreeNodes),
@@ -160,6 +165,7 @@ export function qualifyingJobs(all: Job[]): LongJob[] {
     script('qualify/asan/unit', 'SANITIZERS=fuzz scripts/test-sanitize.sh unit/', 180, underAsan),
     ...fuzzJobs('qualify/asan/fuzz', 10),
     ...shardingJobs(all),
+    ...thresholdJobs(all),
     ...repeat('qualify/tsan', declaring(all, 'qualify: tsan'), underTsan).map((job) => ({
       ...job,
       command: ['scripts/with-sanitizer-options.sh', ...job.command],

@@ -19,7 +19,7 @@ A pattern adds their tests that declare list: 'test-long'. Without a pattern, it
   --long           run all tests, and tests/long and tests/clients, with new seeds and KL_IT_SCALE=10 by default
   --share I/N      run only every Nth job that needs a server, beginning with the Ith
   --jobs N         run N jobs at once, instead of adapting to the load
-  --timeout N      kill a job after N seconds (600, or 14400 with --long)
+  --timeout N      kill a job after N seconds (1800, or 14400 with --long)
   --list           print the names of the jobs
   --record         write the durations to ${DURATIONS}, which orders later runs`;
 
@@ -73,7 +73,7 @@ if (options.long) {
 const settings = {
   logs: join(build, 'tests/logs'),
   scratch: scratchDirectory(),
-  timeoutSeconds: Number(options.timeout ?? (options.long ? 14_400 : 600)),
+  timeoutSeconds: Number(options.timeout ?? (options.long ? 14_400 : 1800)),
 };
 // The jobs that run alone are last, so that the others need not finish before each of them.
 jobs.sort((a, b) => Number(a.alone ?? false) - Number(b.alone ?? false) || usualSeconds(b) - usualSeconds(a));

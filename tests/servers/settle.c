@@ -6,6 +6,7 @@
  * Work moves between threads while they are inspected, so the server counts as idle only if two consecutive surveys
  * find nothing busy, and no task has started and nothing was committed between them. */
 #include "kv/kv.h"
+#include "net/core/internal.h"
 #include "os/pool_activity.h"
 #include "os/real_time.h"
 #include "raft/api.h"
@@ -93,24 +94,42 @@ struct barrier {
 
 static void end_barrier(struct kl_task *t) { sem_post(&KL_CONTAINER_OF(t, struct barrier, task)->ended); }
 
+static void await_barrier(struct barrier *b) {
+    KL_MUST(TEMP_FAILURE_RETRY(sem_wait(&b->ended)) == 0);
+    sem_destroy(&b->ended);
+}
+
+/* Waits until each event loop has read its sockets and run its due timers. A task can run in the middle of an
+ * iteration, so it takes three to span a whole one. */
+static void turn_loops(struct kl_net *net) {
+    for (unsigned i = 0; i < 3 * net->n_loops; i++) {
+        struct barrier b = {.task.run = end_barrier};
+        sem_init(&b.ended, 0, 0);
+        kl_loop_post(net->loops[i % net->n_loops].loop, &b.task);
+        await_barrier(&b);
+    }
+}
+
 /* Waits until this node has applied all committed entries. Returns false if its group has no leader. */
 static bool catch_up(struct kl_raft *cluster) {
     struct barrier b = {.task.run = end_barrier};
     bool has_caught_up = false;
     sem_init(&b.ended, 0, 0);
     kl_raft_read_barrier(cluster, NULL, &b.task, false, &has_caught_up);
-    KL_MUST(TEMP_FAILURE_RETRY(sem_wait(&b.ended)) == 0);
-    sem_destroy(&b.ended);
+    await_barrier(&b);
     return has_caught_up;
 }
 
 /* Waits until the server is idle or WAIT_MS have passed, and appends the response. */
-static void settle(struct kl_engine *e, struct kl_buf *response) {
+static void settle(struct kl_server *server, struct kl_buf *response) {
+    struct kl_engine *e = server->engine;
+    turn_loops(server->net);
     wake_writers(e);
     bool has_caught_up = e->cluster == NULL || catch_up(e->cluster);
     struct survey s = survey(e);
     for (int64_t until_ms = kl_real_time_ms() + WAIT_MS;;) {
         const struct survey previous = s;
+        turn_loops(server->net);
         s = survey(e);
         report_if(&s, previous.busy[0] != '\0', previous.busy);
         report_if(&s, s.busy[0] == '\0' && s.progress != previous.progress, "new work");
@@ -126,13 +145,13 @@ static void settle(struct kl_engine *e, struct kl_buf *response) {
         (uint64_t)e->sharding->feed_position);
 }
 
-static void *serve(void *engine) {
+static void *serve(void *server) {
     kl_thread_name("settle");
     for (int fd; (fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC)) >= 0; close(fd)) {
         kl_auto_buf response = {0};
         pthread_mutex_lock(&lock);
         if (!is_stopping) {
-            settle(engine, &response);
+            settle(server, &response);
         }
         pthread_mutex_unlock(&lock);
         (void)!send(fd, response.data, response.len, MSG_NOSIGNAL);
@@ -149,7 +168,7 @@ void __wrap_kl_server_run(struct kl_server *s) {
         unlink(path);
         listener = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
         KL_MUST(bind(listener, (struct sockaddr *)&address, sizeof(address)) == 0 && listen(listener, 16) == 0);
-        KL_MUST(kl_thread_start_small(&thread, serve, s->engine) == 0 && pthread_detach(thread) == 0);
+        KL_MUST(kl_thread_start_small(&thread, serve, s) == 0 && pthread_detach(thread) == 0);
     }
     __real_kl_server_run(s);
 }

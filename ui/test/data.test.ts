@@ -567,7 +567,7 @@ test('an administrator lists the users of a USER table, and reads the rows of on
   }
   const found = "SELECT count(*) FROM system.user_stats WHERE namespace_id = 'whose' AND rows > 0";
   // retry, because the statistics are cached.
-  await eventually(async () => assert.equal(await root.value(found), '2'), 60_000);
+  await eventually(async () => assert.equal(await root.value(found), '2'));
   const { page, check } = await logIn(server, 'data/whose.notes');
   await page
     .getByRole('table', { name: 'Users with rows' })

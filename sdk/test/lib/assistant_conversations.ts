@@ -111,7 +111,7 @@ class Conversation {
       await eventually(() => {
         assert.equal(this.user.last().metadata!.status, 'running');
         assert.deepEqual(sent.map(visiblePart), shownExchanges(this.user).slice(-this.count));
-      }, 30_000);
+      });
       // A signature and its reasoning are omitted together.
       for (const { tool_calls: [first] = [], reasoning_content: reasoning = '' } of call.body.messages) {
         const word = /w\d+x/.exec(first?.function.arguments ?? '')?.[0];
@@ -590,7 +590,7 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
     call.fail(429, 'Slow down', { 'retry-after': '100' });
     await new Promise((done) => call.response.once('close', () => setTimeout(done, 500))); // The wait is not observable.
     await ann.chat.stop();
-    await eventually(async () => assert.deepEqual(await ann.column('SELECT step FROM app.replies'), [1, 1]), 60_000);
+    await eventually(async () => assert.deepEqual(await ann.column('SELECT step FROM app.replies'), [1, 1]));
     assert.equal(await tokens(ann), 0);
   });
 

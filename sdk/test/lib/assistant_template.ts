@@ -23,7 +23,7 @@ const clients = join(root, 'build/deps/clients');
 const TUTORIAL = 'docs/start/tutorial.md';
 export const BUDGET = 1_000_000;
 export const MAX_STREAMS = 10;
-export const until = <T>(check: () => T | Promise<T>) => eventually(check, 120_000);
+export const until = <T>(check: () => T | Promise<T>) => eventually(check);
 
 // The external tool sends its key to the model's endpoint, where the test decides when it returns.
 // The tools `read`, `write`, `send` and `show` share one function, whose input selects how it fails.

@@ -47,7 +47,7 @@ async function launch(t: TestContext, script: string, url: string, disk: Map<str
   t.after(kill);
   const notes = client.watch('app.notes', { orderBy: 'id' });
   const bodies = () => notes.getSnapshot().rows.map(({ body }) => body);
-  const shows = (text: string) => eventually(() => assert.equal(bodies().join(), text), 30_000);
+  const shows = (text: string) => eventually(() => assert.equal(bodies().join(), text));
   notes.subscribe(() => undefined);
   return { client, queue, kill, shows, bytes: runInContext('new Uint8Array([1, 2, 3]).subarray(1)', context) };
 }
@@ -65,7 +65,7 @@ export async function checkRestarts(t: TestContext, script: string): Promise<voi
   await first.client.login({ user: 'ada', password: 'SecureKey123!' });
   assert.equal((await first.client.loginAnonymously()).user.id, 'ada');
   await first.client.insert('app.notes', { body: 'online' });
-  await eventually(() => assert.match(stored(), /subscription_ack.*online/), 30_000);
+  await eventually(() => assert.match(stored(), /subscription_ack.*online/));
   await server.kill();
   void first.client.insert('app.notes', { body: 'one', data: first.bytes });
   void first.client.insert('app.notes', { body: 'two' });
@@ -82,7 +82,7 @@ export async function checkRestarts(t: TestContext, script: string): Promise<voi
   assert.equal(second.client.currentUser()?.id, 'ada');
   await second.shows('online,one,two');
   await server.start();
-  await eventually(() => assert.ok(hasCommitted), 30_000);
+  await eventually(() => assert.ok(hasCommitted));
   assert.equal(second.queue.pending, 2);
   await second.kill();
 

@@ -122,7 +122,7 @@ export async function startModel() {
   return {
     url: `http://127.0.0.1:${(http.address() as AddressInfo).port}/v1`,
     /** Waits for the next request. */
-    next: () => eventually(() => waiting.shift() ?? assert.fail('the model was not called'), 120_000),
+    next: () => eventually(() => waiting.shift() ?? assert.fail('the model was not called')),
     /** Passes the requests to a handler instead of `next`, until the returned function is called. */
     respond(handler: typeof receive) {
       receive = handler;

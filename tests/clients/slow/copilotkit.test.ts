@@ -18,7 +18,7 @@ import { makeTempDir, type Server } from '../../it/lib/server.js';
 import { installed, missing, root } from '../example.js';
 
 const GUIDE = 'docs/guides/copilotkit.md';
-const until = <T>(check: () => T | Promise<T>) => eventually(check, 60_000);
+const until = <T>(check: () => T | Promise<T>) => eventually(check);
 const counted = (command: string, n: number) =>
   `Re ${command}:${Array.from({ length: n }, (_, i) => `\n\n ${i + 1}`).join('')}`;
 

@@ -39,7 +39,7 @@ test("Next.js renders each user's rows, which then stay live", { skip: missing('
   execFileSync(next, ['build'], options);
   const site = spawn(next, ['start', '--hostname', '127.0.0.1', '--port', String(port)], options);
   t.after(() => site.kill('SIGKILL'));
-  assert.match(await (await eventually(() => fetch(url), 60_000)).text(), /Log in/);
+  assert.match(await (await eventually(() => fetch(url))).text(), /Log in/);
 
   const browser = await openBrowser();
   t.after(() => browser.close());

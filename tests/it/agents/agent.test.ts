@@ -36,12 +36,12 @@ async function expectAnswers(user: Client, ...questions: string[]): Promise<void
     const rows = await user.rows("SELECT content FROM agent.messages WHERE role_id = 'assistant'");
     const answered = rows.map(([text]) => /"(.*)"/.exec(text as string)![1]);
     assert.deepEqual(answered.sort(), questions.sort());
-  }, 30_000);
+  });
 }
 
 test('each message gets exactly one answer, even if workers are killed', async () => {
   const first = start();
-  await eventually(() => server.root().ok('CONSUME FROM agent.questions'), 30_000);
+  await eventually(() => server.root().ok('CONSUME FROM agent.questions'));
   const ann = await server.createUser('ann');
   const bob = await server.createUser('bob');
   await postQuestion(ann, 'Can you check my invoice?');

@@ -93,7 +93,7 @@ describe('one server', () => {
     await eventually(async () => assert.equal(await count(cat, "system.calls WHERE error = 'Not finished'"), 1));
     await root.ok("DROP USER 'cat'");
     assert.ok(await waiting);
-    const again = await eventually(() => server.recreateUser('cat'), 30_000);
+    const again = await eventually(() => server.recreateUser('cat'));
     assert.equal(await count(again, 'system.calls'), 0);
   });
 
@@ -189,7 +189,7 @@ describe('one server', () => {
       const remaining = await asFay('SELECT count(*) FROM system.calls');
       clock.set(30 * 24 + 2); // the cleanup runs between two attempts
       assert.deepEqual(remaining, [['40']]);
-    }, 30_000);
+    });
   });
 });
 

@@ -220,7 +220,7 @@ test('a password change, a role change and DROP USER revoke all tokens, and eras
   }
   const agent = await createAgent();
   await root.ok("DROP USER 'eve' IMMEDIATELY");
-  await eventually(async () => await root.ok("CREATE USER 'eve' REUSE NAME"), 30_000);
+  await eventually(async () => await root.ok("CREATE USER 'eve' REUSE NAME"));
   assert.deepEqual([await names(root, "user_id = 'eve'"), await status(agent)], [[], 401]);
 });
 

@@ -35,9 +35,8 @@ describe('a dropped table', { concurrency: false }, () => {
     assert.match((await flush(root, name))!, new RegExp(`${users.length} files`));
   }
   const idle = () =>
-    eventually(
-      async () => assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'),
-      30_000,
+    eventually(async () =>
+      assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'),
     );
 
   test('does not delete the manifest of a new table with the same name', async () => {
@@ -93,7 +92,7 @@ describe('a dropped table', { concurrency: false }, () => {
       left = objectsIn(join(server.dataDir, 'storage')).length;
       assert.match(checkData(server.dataDir), /: no problems found$/);
       await server.start();
-      await eventually(() => assert.deepEqual(objectsIn(join(server.dataDir, 'storage')), []), 30_000);
+      await eventually(() => assert.deepEqual(objectsIn(join(server.dataDir, 'storage')), []));
     }
   });
 });

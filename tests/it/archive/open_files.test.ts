@@ -63,7 +63,7 @@ test('a compaction and an erasure close the files that reads have opened', async
 
   await root.ok("DROP USER 'amy' IMMEDIATELY");
   const pending = 'SELECT count(*)::int FROM system.erasures WHERE done_at IS NULL';
-  await eventually(async () => assert.equal(await root.value(pending), 0), 60_000);
+  await eventually(async () => assert.equal(await root.value(pending), 0));
   assert.deepEqual(
     openSegments(server).filter((file) => file.endsWith('(deleted)')),
     [],

@@ -168,7 +168,7 @@ for (const type of ['USER', 'SHARED']) {
     const [[first], [second]] = cluster.groups as [[Server], [Server]];
     const [root, ann] = [first.root(), await first.createUser('ann', 'service')];
     await root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, 'ann')} TO GROUP 1`);
-    await eventually(async () => assert.equal(await groupOf(root, 'ann'), 1), 60_000);
+    await eventually(async () => assert.equal(await groupOf(root, 'ann'), 1));
     const { removed } = await populate(root, type, ann);
     await eventually(() => assert.notDeepEqual(tracesOf(removed, second.dataDir), {}));
     const job = await purge(root, 'app.threads');

@@ -331,7 +331,7 @@ test("reads of a silent bucket do not block their account's other queries", { si
   const reads = Array.from({ length: waiting }, (_, i) =>
     root.sql(`SELECT max(v) FROM r.${i % 2 ? 'a' : 'b'}`).finally(() => waiting--),
   );
-  await eventually(() => assert.ok(waiting <= 6), 15_000);
+  await eventually(() => assert.ok(waiting <= 6));
   assert.equal(await root.value('SELECT count(v) FROM r.hot'), '3000');
   assert.ok(waiting >= 4, `${waiting} reads still wait`);
 

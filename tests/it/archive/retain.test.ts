@@ -271,11 +271,11 @@ test('every Raft group counts and deletes its rows, also after a move', { list: 
   for (const user of users) await user.ok("INSERT INTO t VALUES (1, '2001-01-01'), (2, current_date)");
   const move = async (user: string) => {
     await root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, user)} TO GROUP 1`);
-    await eventually(async () => assert.equal(await groupOf(root, user), 1), 30_000);
+    await eventually(async () => assert.equal(await groupOf(root, user), 1));
   };
   await move('bob');
   await root.all(`${retain('t')}; ${retain('common')}`);
-  await eventually(async () => assert.equal((await problems(root, 'retention_pending')).length, 2), 30_000);
+  await eventually(async () => assert.equal((await problems(root, 'retention_pending')).length, 2));
   assert.match(String(await problems(root, 'retention_pending')), /1 row of table default.common.*3 rows of table/);
   await move('cat');
 

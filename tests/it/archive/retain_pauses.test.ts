@@ -135,7 +135,7 @@ test('a pause and its end reach every group', { list: 'test-long' }, async () =>
   const root = first!.root();
   await root.all(SCHEMA);
   await root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, 'ann')} TO GROUP 1`);
-  await eventually(async () => assert.equal(await groupOf(root, 'ann'), 1), 60_000);
+  await eventually(async () => assert.equal(await groupOf(root, 'ann'), 1));
   await root.all(INSERT);
   await runJob(root, `BACKUP DATABASE TO '${dir}/all'`);
   await pass(clock, cluster);

@@ -87,7 +87,7 @@ for (const encrypted of [false, true]) {
 
     await server.root().ok("DROP USER 'amy' IMMEDIATELY");
     const pending = 'SELECT count(*)::int FROM system.erasures WHERE done_at IS NULL';
-    await eventually(async () => assert.equal(await server.root().value(pending), 0), 60_000);
+    await eventually(async () => assert.equal(await server.root().value(pending), 0));
     await server.stop();
     assert.deepEqual(segments(), []);
     assert.deepEqual(filesWith(server.dataDir, CANARY), []);

@@ -148,7 +148,7 @@ for (const [type, start] of Object.entries(kinds)) {
           [...new Set(keys.map((key) => key.split('/')[0]))],
           [String(await newest()).replace('storage://vault/all/', '')],
         );
-      }, 30_000);
+      });
       await root.all('DROP BACKUP SCHEDULE often; DROP STORAGE vault');
     });
 

@@ -129,9 +129,8 @@ describe("a user's storage", { concurrency: false }, () => {
   test('is emptied when the user is erased', async () => {
     await root.ok("ALTER USER 'ann' SET STORAGE 'south'");
     await root.ok("DROP USER 'ann' IMMEDIATELY");
-    await eventually(
-      async () => assert.notEqual(await root.value("SELECT done_at FROM system.erasures WHERE user_id = 'ann'"), null),
-      30_000,
+    await eventually(async () =>
+      assert.notEqual(await root.value("SELECT done_at FROM system.erasures WHERE user_id = 'ann'"), null),
     );
     assert.deepEqual([owners('south'), owners('usual')], [[], ['bob']]);
     await root.ok('DROP STORAGE south');
@@ -177,9 +176,8 @@ describe("a user's storage", { concurrency: false }, () => {
       [1, 'one'],
       [2, 'two'],
     ]);
-    await eventually(
-      async () => assert.notEqual(await root.value("SELECT done_at FROM system.erasures WHERE user_id = 'cat'"), null),
-      30_000,
+    await eventually(async () =>
+      assert.notEqual(await root.value("SELECT done_at FROM system.erasures WHERE user_id = 'cat'"), null),
     );
     assert.deepEqual(
       (readdirSync(disk, { recursive: true }) as string[]).filter((f) => f.includes('cat')),

@@ -260,7 +260,7 @@ test('followers and other Raft groups match or reject each entry point', { list:
   await eventually(async () => {
     const moved = `SELECT group_id = 1 AND state = 'active' FROM system.shards WHERE shard_id = ${shard}`;
     for (const node of nodes) assert.equal(await node.root().value(moved), true);
-  }, 60_000);
+  });
 
   for (const [i, node] of nodes.entries()) {
     const user = through(node, ann);

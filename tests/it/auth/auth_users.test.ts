@@ -298,7 +298,7 @@ test('a user can be dropped on a nearly full disk, and is erased after the grace
   disk.removeFiller();
   clock.set(25);
   await at.restart();
-  await eventually(async () => assert.deepEqual(await assertComplete(at.root()), []), 60_000);
+  await eventually(async () => assert.deepEqual(await assertComplete(at.root()), []));
 });
 
 test('dumps recreate the metadata and the profiles of active and dropped users', { list: 'test-long' }, async (t) => {
@@ -421,7 +421,7 @@ test('accounts and their profiles commit together across kill -9', { list: 'test
         acknowledged.push(reply.user.id);
       }
     });
-    await eventually(() => assert.ok(acknowledged.length >= limit), 60_000);
+    await eventually(() => assert.ok(acknowledged.length >= limit));
     await at.kill();
     await Promise.all(signUps);
     await at.start();

@@ -527,13 +527,11 @@ class World {
   }
 
   async jobsFinished(): Promise<void> {
-    await eventually(
-      async () =>
-        assert.deepEqual(
-          await this.root.rows("SELECT job_id FROM system.jobs WHERE lower(status) IN ('queued', 'running')"),
-          [],
-        ),
-      60_000,
+    await eventually(async () =>
+      assert.deepEqual(
+        await this.root.rows("SELECT job_id FROM system.jobs WHERE lower(status) IN ('queued', 'running')"),
+        [],
+      ),
     );
   }
 

@@ -46,7 +46,7 @@ test('the links in emails confirm an address and reset a password', async (t) =>
   });
   t.after(() => void process.kill(-worker.pid!, 'SIGKILL'));
   const tokenOf = (mail: number, kind: string) =>
-    eventually(() => new RegExp(`^https://example.org/#${kind}=(\\w+)\r$`, 'm').exec(received[mail].text)![1], 30_000);
+    eventually(() => new RegExp(`^https://example.org/#${kind}=(\\w+)\r$`, 'm').exec(received[mail].text)![1]);
 
   await authOk(server, 'confirm', { token: await tokenOf(0, 'confirm'), password });
   assert.match(received[0].head, /^From: app@example.org\nTo: ann@example.org\nSubject: /);
@@ -100,12 +100,11 @@ test('the server sends emails only over verified STARTTLS, and reports a relay t
   t.after(() => server.stop());
   received.length = 0;
   const problem = (cause: RegExp) =>
-    eventually(
-      async () => assert.match(String(await server.root().rows('SELECT message FROM system.problems')), cause),
-      30_000,
+    eventually(async () =>
+      assert.match(String(await server.root().rows('SELECT message FROM system.problems')), cause),
     );
   const tokenOf = (mail: number, kind: string) =>
-    eventually(() => new RegExp(`^https://example.org/#${kind}=(\\w+)$`, 'm').exec(received[mail].text)![1], 30_000);
+    eventually(() => new RegExp(`^https://example.org/#${kind}=(\\w+)$`, 'm').exec(received[mail].text)![1]);
 
   await authOk(server, 'signup', { email: 'ann@example.org' });
   clock.set(0.25);
@@ -151,7 +150,7 @@ test("the log has the relay's replies, and only an unknown recipient ends the re
   for (const domain of [...Object.keys(UNKNOWN), 'example.org']) {
     await authOk(server, 'signup', { email: `nobody@${domain}` });
   }
-  await eventually(() => assert.equal(received.length, 1), 30_000);
+  await eventually(() => assert.equal(received.length, 1));
 
   const log = server.log();
   assert.match(log, /will retry.*451 4.3.0 try later/);

@@ -203,7 +203,7 @@ describe('tokens', () => {
     await root.ok("RESTORE USER 'one:dave'");
     await userOf(dave);
     await root.ok("DROP USER 'one:dave' IMMEDIATELY");
-    await eventually(() => denied(dave, /does not exist/), 30_000);
+    await eventually(() => denied(dave, /does not exist/));
     assert.deepEqual(await root.rows("SELECT 1 FROM system.users WHERE user_id = 'one:dave'"), []);
   });
 

@@ -59,7 +59,7 @@ test('the use of an access token in another group counts', { list: 'test-long' }
   await eventually(async () => {
     advance();
     assert.equal((await refresh(other, first)).status, 401);
-  }, 20_000);
+  });
 });
 
 test('auth.session_days sets the lifetime of the unused sessions of the role user', {

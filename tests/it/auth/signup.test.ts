@@ -496,7 +496,7 @@ test('in a cluster, any node handles any step, and a token survives a leader cha
 
   await leader.kill();
   await findLeader([one, two]);
-  await eventually(() => authOk(one, 'login', { email, password }), 30_000);
+  await eventually(() => authOk(one, 'login', { email, password }));
   const token = await lastToken(one, email);
   const ann = await authOk(two, 'reset', { token, password: another });
   await authFails(callAuth(one, 'reset', { token, password }), 400, 'invalid_token');

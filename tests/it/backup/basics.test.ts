@@ -309,7 +309,7 @@ describe('round trips', { concurrency: false }, () => {
 
 // Every transaction transfers an amount between a SHARED table and a USER table, whose rows can be hot or archived. The
 // total must be the same in every backup.
-test('a backup is a consistent snapshot despite concurrent writes', { timeout: 120_000 }, async () => {
+test('a backup is a consistent snapshot despite concurrent writes', async () => {
   const server = await Server.start({ config: { 'execution.writers': 2 } });
   const random = seeded('backup');
   try {

@@ -427,5 +427,5 @@ test('a log that falls behind is a problem until it has caught up', async (t) =>
   await server.start();
   assert.deepEqual(await late(), [['nightly']]);
   renameSync(`${dir}/away`, backup);
-  await eventually(async () => assert.deepEqual(await late(), []), 20_000);
+  await eventually(async () => assert.deepEqual(await late(), []));
 });

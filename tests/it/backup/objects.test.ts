@@ -62,7 +62,7 @@ async function addGroupFor(cluster: Sharded, user: string): Promise<Server> {
   const [node] = await addGroup(cluster);
   const root = cluster.groups[0][0].root();
   const shard = await shardOf(root, user);
-  await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`), 60_000);
+  await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`));
   return node;
 }
 

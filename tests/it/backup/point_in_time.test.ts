@@ -69,7 +69,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
       const [row] = await root.objects("SELECT * FROM system.backup_schedules WHERE name = 'logged'");
       assert.ok(row?.last_backup && row.status === 'active', JSON.stringify(row));
       return String(row.last_backup);
-    }, 60_000);
+    });
 
   async function change(): Promise<void> {
     const id = random.int(60),
@@ -157,7 +157,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
       const backupPath = await newest();
       assert.notEqual(backupPath, before);
       return backupPath;
-    }, 60_000);
+    });
   }
   const verified = (backupPath: string): string => {
     const run = verifyBackup(join(server.dir, backupPath));
@@ -250,7 +250,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
       expected = rowsOfUser(await state(), 'ann');
     // A restore of archived rows ends the log.
     await awaitJob(root, jobOf(await root.message(`RESTORE DATABASE FROM '${from}' WITHOUT LOG`))!);
-    await eventually(async () => assert.notEqual(await newest(), from), 60_000);
+    await eventually(async () => assert.notEqual(await newest(), from));
     await restore("USER 'ann'", timestamp, from);
     assert.equal(rowsOfUser(await state(), 'ann'), expected);
   });

@@ -87,7 +87,7 @@ describe('backup schedules', { concurrency: false }, () => {
     const metrics = await (await fetch(`${server.url}/metrics`, { headers })).text();
     assert.match(metrics, /^kalamdb_backup_schedules_failing 1$/m);
     await root.message(`CREATE STORAGE away TYPE filesystem BASE_DIRECTORY '${directory}'`);
-    await eventually(async () => assert.equal((await schedule('far')).failures, 0), 60_000);
+    await eventually(async () => assert.equal((await schedule('far')).failures, 0));
     await root.message('DROP BACKUP SCHEDULE far');
     assert.equal(readdirSync(join(directory, 'b')).length, 2);
   });
@@ -160,7 +160,7 @@ test('a schedule reuses the archived files of its previous backup, unless they a
       assert.ok(!seen.includes(path));
       seen.push(path);
       return join(server.dir, String(path));
-    }, 30_000);
+    });
   };
   const linked = (backup: string) =>
     readdirSync(join(backup, 'data'))
@@ -198,7 +198,7 @@ for (const [name, start] of Object.entries({ S3: startS3, GCS: startGcs, Azure: 
         const path = await root.value('SELECT last_backup FROM system.backup_schedules');
         assert.notEqual(path, last);
         return path;
-      }, 30_000);
+      });
     };
     await backUp("CREATE BACKUP SCHEDULE daily FOR DATABASE r TO 'storage://far/all' EVERY '1 day'");
     if (store.gcs) {

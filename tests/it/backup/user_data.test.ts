@@ -403,7 +403,7 @@ test('a point-in-time restore replays history, streams, calls and tokens', async
     const last = await root.value('SELECT last_backup FROM system.backup_schedules');
     assert.ok(last);
     return last;
-  }, 60_000);
+  });
   const late = await first.createUser('late');
   const agent = await Agent.create(late);
   await agent.write("INSERT INTO app.notes VALUES (1, 'in time')");
@@ -456,7 +456,7 @@ test('a restore erases the rows and the history of an erased user in SHARED tabl
 test('an erased user stays erased, and both data directories are consistent', async () => {
   const root = second.root();
   await root.ok("DROP USER 'other' IMMEDIATELY");
-  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 60_000);
+  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
   await run(second, `RESTORE DATABASE FROM '${backups}/all'`);
   assert.equal(await root.value("SELECT count(*) FROM system.changes WHERE actor = 'other'"), '0');
   await second.recreateUser('other');

@@ -355,7 +355,7 @@ describe('interactive use and live queries', () => {
     await eventually(() => assert.match(out, /~ +room=general +n=1 → 2/));
     await server.root().ok('DROP TABLE c.visits');
   });
-  test('a terminal shows changes in long strings and warns about typed input', { timeout: 30_000 }, async (t) => {
+  test('a terminal shows changes in long strings and warns about typed input', async (t) => {
     const root = server.root();
     const start = 'A somewhat longer answer that is written word by word and soon wider than a line';
     await root.ok('INSERT INTO c.t (id, body) VALUES (70, $1)', [start]);
@@ -382,7 +382,7 @@ describe('interactive use and live queries', () => {
     await ended;
     await root.ok('DELETE FROM c.t WHERE id = 70');
   });
-  test('transactions work at the prompt, which shows their state, and in scripts', { timeout: 30_000 }, async (t) => {
+  test('transactions work at the prompt, which shows their state, and in scripts', async (t) => {
     const root = server.root();
     const child = spawn('script', ['-qec', `'${cliBinary}' -p ${server.port}`, '/dev/null'], {
       env: cleanEnv(server.dir, { TERM: 'dumb', NO_COLOR: '1' }),
@@ -442,7 +442,7 @@ describe('interactive use and live queries', () => {
     assert.deepEqual([forgotten.status, /has no COMMIT/.test(forgotten.err)], [1, true]);
     assert.deepEqual(await root.rows('SELECT id FROM c.t WHERE id = 91'), []);
   });
-  test('a live query can run as another user', { timeout: 30_000 }, async (t) => {
+  test('a live query can run as another user', async (t) => {
     const root = server.root();
     await server.createUser('lena');
     await root.ok("EXECUTE AS USER 'lena' (INSERT INTO c.t (id, body) VALUES (80, 'of lena'))");
@@ -465,7 +465,7 @@ describe('interactive use and live queries', () => {
     await root.ok("EXECUTE AS USER 'lena' (INSERT INTO c.t (id, body) VALUES (81, 'new of lena'))");
     await eventually(() => assert.match(out, /new of lena/));
   });
-  test('a subscription survives a server restart', { timeout: 30_000 }, async () => {
+  test('a subscription survives a server restart', async () => {
     const fixed = await Server.start();
     const root = fixed.root();
     await root.all(
@@ -499,7 +499,7 @@ describe('interactive use and live queries', () => {
     await fixed.restart();
     const again = await fixed.login('uma');
     await again.ok("INSERT INTO c.t VALUES (2, 'after the restart')");
-    await eventually(() => assert.match(out, /after the restart/, err), 10_000);
+    await eventually(() => assert.match(out, /after the restart/, err));
     child.kill('SIGINT');
     await new Promise((done) => child.once('exit', done));
     await fixed.stop();
@@ -682,7 +682,7 @@ describe('jobs', { concurrency: false }, () => {
     assert.match(await root.message('STORAGE FLUSH TABLE stuck.u'), /skipped: .* is already queued or running/);
     rmSync(directory);
     renameSync(`${directory}-moved`, directory);
-    await eventually(async () => assert.equal(await state(), 'completed'), 20_000);
+    await eventually(async () => assert.equal(await state(), 'completed'));
   });
   test('\\jobs shows running jobs with a progress bar above finished jobs', { list: 'qualify' }, async () => {
     const bar = /running[^\n]*[█░]{20} +\d+ %[^]*completed/;

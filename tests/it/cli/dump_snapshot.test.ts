@@ -183,7 +183,7 @@ test('each group has one snapshot, and a shard that leaves it fails the dump', {
   const [[first], [second]] = cluster.groups;
   const root = first.root();
   const move = (user: string) =>
-    eventually(async () => root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, user)} TO GROUP 1`), 60_000);
+    eventually(async () => root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, user)} TO GROUP 1`));
   await createAccounts(first);
   await move('ann');
   await move('bob');

@@ -285,7 +285,7 @@ test('a statement without a transaction counts as breaking until it is checked',
 
   p.write(NEXT, `${harmless} DO $$ BEGIN PERFORM pg_sleep(20); ${AMBIGUOUS} END $$;`);
   const interrupted = p.start('kalam migrate');
-  await eventually(async () => assert.deepEqual(await p.breakingFiles(), ['2_next.sql']), 15_000);
+  await eventually(async () => assert.deepEqual(await p.breakingFiles(), ['2_next.sql']));
   await interrupted.stop();
   await p.run('kalam migrate resolve done');
   assert.deepEqual(await p.breakingFiles(), ['2_next.sql']);

@@ -152,7 +152,7 @@ describe('cluster backups', { concurrency: false }, () => {
     assert.deepEqual(retained(), [[basename(second)], [], [basename(first)]]);
     await transferLeadership(2);
     const third = await runNextBackup('kept', second);
-    await eventually(() => assert.deepEqual(retained(), [[], [basename(third)], []]), 30_000);
+    await eventually(() => assert.deepEqual(retained(), [[], [basename(third)], []]));
   });
 
   // With encryption, the keyring replaces the receipts.
@@ -165,9 +165,9 @@ describe('cluster backups', { concurrency: false }, () => {
       CREATE TABLE lost.posts (author TEXT PRIMARY KEY) WITH (OWNER_COLUMN = 'author');
       INSERT INTO lost.posts VALUES ('leaver'), ('root'); CREATE BACKUP SCHEDULE s TO '${dir}' EVERY '30 days' WITH LOG`);
       const last = () => lost.root().value('SELECT last_backup FROM system.backup_schedules');
-      await eventually(async () => assert.ok(await last()), 30_000);
+      await eventually(async () => assert.ok(await last()));
       await lost.root().ok('DROP USER leaver IMMEDIATELY');
-      await eventually(() => assert.deepEqual(holders('found/s.erasures'), [3]), 30_000);
+      await eventually(() => assert.deepEqual(holders('found/s.erasures'), [3]));
       await run(`RESTORE DATABASE lost FROM 'found/${basename(String(await last()))}' WITHOUT LOG`);
       assert.deepEqual(await root().rows('SELECT author FROM lost.posts'), [['root']]);
     });
@@ -228,9 +228,8 @@ describe('cluster backups', { concurrency: false }, () => {
     await change();
     const [timestamp, expected] = [String(await root().value('SELECT CAST(NOW() AS TEXT)')), await state()];
     await root().ok("DROP USER 'bob' IMMEDIATELY"); // erasure must purge the Raft log
-    await eventually(
-      async () => assert.equal(await root().value('SELECT done_at IS NOT NULL FROM system.erasures'), true),
-      120_000,
+    await eventually(async () =>
+      assert.equal(await root().value('SELECT done_at IS NOT NULL FROM system.erasures'), true),
     );
     await transferLeadership(2);
     await change();
@@ -255,12 +254,12 @@ test('a schedule WITH LOG starts a new backup when a standalone server becomes a
   const single = await Server.start();
   const newest = async (at: Server) => await at.root().value('SELECT last_backup FROM system.backup_schedules');
   await single.root().ok("CREATE BACKUP SCHEDULE logged TO 'logged' EVERY '30 days' WITH LOG");
-  await eventually(async () => assert.ok(await newest(single)), 60_000);
+  await eventually(async () => assert.ok(await newest(single)));
   const alone = await newest(single);
   await single.stop();
   const nodes = await startCluster({ each: (id) => (id === 1 ? { dir: single.dir } : {}) });
   // Creating a cluster resets the log positions, so the schedule must start a new backup.
-  await eventually(async () => assert.notEqual(await newest(nodes[0]), alone), 60_000);
+  await eventually(async () => assert.notEqual(await newest(nodes[0]), alone));
   assert.match(
     nodes.map((n) => n.log()).join(),
     /starting a new backup because the backup log cannot be continued: the cluster was created or recovered/,

@@ -16,7 +16,7 @@ const leader = () => findLeader(nodes);
 
 /** Runs a query on every node, checks that the results are equal, and returns the rows. */
 async function queryAllNodes(sql: string): Promise<unknown[][]> {
-  const results = await Promise.all(nodes.map((n) => eventually(() => n.root().rows(sql), 30_000)));
+  const results = await Promise.all(nodes.map((n) => eventually(() => n.root().rows(sql))));
   for (const result of results) {
     assert.deepEqual(result, results[0]);
   }
@@ -104,10 +104,8 @@ describe('a three-node cluster', { concurrency: false }, () => {
       );
     }
     await first.root().ok("DROP USER 'dora' IMMEDIATELY");
-    await eventually(
-      async () =>
-        assert.deepEqual(await first.root().rows('SELECT done_at IS NOT NULL FROM system.erasures'), [[true]]),
-      30_000,
+    await eventually(async () =>
+      assert.deepEqual(await first.root().rows('SELECT done_at IS NOT NULL FROM system.erasures'), [[true]]),
     );
     for (const node of nodes) {
       const client = new Client(
@@ -124,7 +122,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
     );
   });
 
-  test('loses no acknowledged write when the leader is killed', { timeout: 120_000 }, async () => {
+  test('loses no acknowledged write when the leader is killed', async () => {
     const acknowledged: number[] = [];
     let next = 1000,
       done = false;
@@ -145,7 +143,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
       }
     };
     const writers = Array.from({ length: 8 }, write);
-    const written = (n: number) => eventually(() => assert.ok(acknowledged.length >= n), 60_000);
+    const written = (n: number) => eventually(() => assert.ok(acknowledged.length >= n));
     for (let round = 1; round <= 2; round++) {
       await written(acknowledged.length + 200);
       const killed = await leader();
@@ -167,7 +165,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
     await first.root().ok(`BACKUP DATABASE TO 'backups/all'`);
     const [[self]] = await first.root().rows('SELECT node_id FROM system.cluster WHERE is_self');
     const jobs = "SELECT node_id FROM system.jobs WHERE job_type = 'backup' AND status = 'completed'";
-    await eventually(async () => assert.deepEqual(await queryAllNodes(jobs), [[self]]), 30_000);
+    await eventually(async () => assert.deepEqual(await queryAllNodes(jobs), [[self]]));
   });
 
   test('recovers after all nodes have stopped', async () => {
@@ -178,7 +176,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
     await (await leader()).root().ok("INSERT INTO c.t VALUES (-2, 'last')");
   });
 
-  test('sends all data to a node that lost its disk', { timeout: 60_000 }, async () => {
+  test('sends all data to a node that lost its disk', async () => {
     const rows = 'SELECT id, v FROM c.t ORDER BY id';
     const before = await queryAllNodes(rows);
     const lost = await leader();
@@ -194,7 +192,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
         ['follower', 'active'],
         ['leader', 'active'],
       ]);
-    }, 30_000);
+    });
   });
 
   test('computes digests that show that all nodes have the same data', async () => {
@@ -242,7 +240,7 @@ describe('a leader whose store fails', { list: 'test-long' }, () => {
     for (const server of servers) {
       // every node has all rows, including the one that the old leader failed to store
       const count = () => server.root().rows('SELECT COUNT(*), MAX(id) FROM default.f');
-      await eventually(async () => assert.deepEqual(await count(), [[String(id), id]]), 30_000);
+      await eventually(async () => assert.deepEqual(await count(), [[String(id), id]]));
     }
     await Promise.all(servers.map((s) => s.stop()));
   });

@@ -14,7 +14,7 @@ const apis = new Links();
 let nodes: Server[], leader: Server, followers: Server[];
 const idOf = (node: Server) => nodes.indexOf(node) + 1;
 const becomes = (actual: () => Promise<unknown>, expected: unknown) =>
-  eventually(async () => assert.deepEqual(await actual(), expected), 30_000);
+  eventually(async () => assert.deepEqual(await actual(), expected));
 const blocked = () => Promise.all(nodes.map((node) => problemSubjects(node, 'cannot_forward')));
 const write = (node: Server) => node.root().ok('INSERT INTO t DEFAULT VALUES');
 
@@ -53,7 +53,7 @@ test('a leader to which no follower can forward is replaced', async () => {
   await write(followers[0]).catch((error) => assert.match(String(error), /FORWARD_FAILED|CLUSTER_UNAVAILABLE/));
 
   // The proxies also block the old leader's own connections, so only the other nodes can write.
-  await eventually(() => Promise.all(followers.map(write)), 30_000);
+  await eventually(() => Promise.all(followers.map(write)));
   assert.notEqual(await findLeader(nodes), leader);
   assert.deepEqual(await Promise.all(followers.map(readiness)), ['ready', 'ready']);
   assert.ok((await problemSubjects(followers[0], 'cannot_forward')).includes(String(idOf(leader))));

@@ -152,7 +152,7 @@ async function writeLarge(node: Server, bytes: number): Promise<void> {
   const sql = `INSERT INTO c.large VALUES ${texts.map((_, i) => `($1 || '-${1000 + i}', $${i + 2})`).join()}`;
   for (let written = 0; written < bytes; written += rows * 16_384) {
     // Each retry uses new keys, because a failed attempt may still have written its rows.
-    await eventually(() => node.root().ok(sql, [String(process.hrtime.bigint()).padStart(20, '0'), ...texts]), 60_000);
+    await eventually(() => node.root().ok(sql, [String(process.hrtime.bigint()).padStart(20, '0'), ...texts]));
   }
 }
 

@@ -17,7 +17,7 @@ const clock = adjustableClock(); // the clock of node 1, which creates the clust
 let nodes: Server[];
 let ann: Client;
 let inserts: Inserts | undefined;
-const soon = <T>(probe: () => Promise<T> | T) => eventually(probe, 30_000);
+const soon = <T>(probe: () => Promise<T> | T) => eventually(probe);
 const annAt = (node: Server) =>
   new Client(
     () => node.url,

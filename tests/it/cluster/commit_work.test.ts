@@ -21,7 +21,7 @@ test('followers clear a truncated STREAM partition', async () => {
       for (const node of nodes) {
         assert.equal((await scrape(node.url)).get('stream_rows'), n);
       }
-    }, 30_000);
+    });
   await root.all(`CREATE TABLE s (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600);
     INSERT INTO s SELECT i FROM generate_series(1, 2500) g(i)`);
   await untilRows(2500);

@@ -20,7 +20,7 @@ async function flushDuringFailedCompaction(): Promise<{ nodes: Server[]; node: S
   const { nodes, disks } = await startOnSmallDisks(256);
   const leader = await findLeader(nodes);
   const follower = nodes.findIndex((node) => node !== leader);
-  const run = (sql: string) => eventually(() => leader.root().ok(sql), 30_000);
+  const run = (sql: string) => eventually(() => leader.root().ok(sql));
   for (const table of ['kept', 'dropped']) {
     await run(`CREATE TABLE IF NOT EXISTS default.${table} (id BIGINT PRIMARY KEY, v BYTES) WITH (TYPE = 'SHARED')`);
   }
@@ -40,7 +40,7 @@ async function flushDuringFailedCompaction(): Promise<{ nodes: Server[]; node: S
     await eventually(async () => {
       await write();
       assert.match(JSON.stringify(await leader.root().sql('CLUSTER SNAPSHOT')), /No space left on device/);
-    }, 15_000);
+    });
   } catch (error) {
     await Promise.all(nodes.map((node) => node.stop()));
     throw error;
@@ -51,7 +51,7 @@ async function flushDuringFailedCompaction(): Promise<{ nodes: Server[]; node: S
 
 /** Frees the disk of a follower whose compaction has failed, calls `intervene`, and checks that it catches up. */
 async function checkRecovery(intervene?: (node: Server) => Promise<void>): Promise<void> {
-  const { nodes, node, disk } = await eventually(flushDuringFailedCompaction, 90_000);
+  const { nodes, node, disk } = await eventually(flushDuringFailedCompaction);
   disk.removeFiller();
   await intervene?.(node);
   await assertSameData(nodes);

@@ -42,13 +42,11 @@ async function start(containers: Container[]): Promise<Server[]> {
 
 async function assertClusterWorks(nodes: Server[]): Promise<void> {
   const all = (status: string) =>
-    eventually(
-      async () =>
-        assert.deepEqual(
-          await nodes[2]!.root().rows('SELECT node_id, status FROM system.cluster ORDER BY 1'),
-          ['1', '2', '3'].map((id) => [id, status]),
-        ),
-      30_000,
+    eventually(async () =>
+      assert.deepEqual(
+        await nodes[2]!.root().rows('SELECT node_id, status FROM system.cluster ORDER BY 1'),
+        ['1', '2', '3'].map((id) => [id, status]),
+      ),
     );
   await all('active');
   await nodes[0]!.root().ok("CREATE TABLE default.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
@@ -63,7 +61,7 @@ interface Service {
   healthcheck: { test: string[] };
 }
 
-test('deploy/docker/compose.cluster.yml starts a working cluster', { timeout: 60_000 }, async () => {
+test('deploy/docker/compose.cluster.yml starts a working cluster', async () => {
   const [file] = read<{ services: Record<string, Service>; volumes: object }>('compose.cluster.yml');
   const services = Object.entries(file!.services);
   assert.deepEqual(
@@ -95,10 +93,7 @@ test('deploy/docker/compose.cluster.yml starts a working cluster', { timeout: 60
   assert.match((await check(nodes[2]!)).stdout, /live/); // a node that is waiting for a quorum must not be restarted
   await assert.rejects(check(nodes[0]!));
   await Promise.all([nodes[0]!.start(), nodes[1]!.start()]);
-  await eventually(
-    async () => assert.deepEqual(await nodes[0]!.root().rows('SELECT id FROM default.t'), [[7]]),
-    30_000,
-  );
+  await eventually(async () => assert.deepEqual(await nodes[0]!.root().rows('SELECT id FROM default.t'), [[7]]));
   await Promise.all(nodes.map((node) => node.stop()));
 });
 

@@ -16,7 +16,7 @@ import { test } from '../lib/test.js';
 
 const READ = 'SELECT max(body) FROM chat.messages';
 const logOf = (node: Server) => readFileSync(node.logFile, 'utf8');
-const untilLogged = (node: Server, text: RegExp) => eventually(async () => assert.match(logOf(node), text), 60_000);
+const untilLogged = (node: Server, text: RegExp) => eventually(async () => assert.match(logOf(node), text));
 
 /** Starts three nodes whose messages are in table files, and in no cache. `later` applies once those files exist. */
 async function start(t: TestContext, config: Config = {}, later: Config = {}): Promise<Server[]> {
@@ -40,7 +40,7 @@ async function start(t: TestContext, config: Config = {}, later: Config = {}): P
   await eventually(async () => {
     await Promise.all(nodes.map((node) => node.root().rows('SELECT * FROM chat.acks')));
     assert.deepEqual(flushed.filter(existsSync), []);
-  }, 60_000);
+  });
   return nodes;
 }
 
@@ -61,7 +61,7 @@ async function assertRepaired(nodes: Server[]): Promise<void> {
       assert.deepEqual(await criticalProblems(node), isRepaired ? ['store_repaired'] : []);
       assert.equal(Number(await node.root().value('SELECT count(body) FROM chat.messages')), 9000);
       assert.ok(!existsSync(join(node.dataDir, 'raft/old')));
-    }, 30_000);
+    });
   }
 }
 
@@ -147,11 +147,11 @@ test('a repair that lacks disk space is a problem', { skip: withoutSmallDisks() 
   const messages = async () =>
     (await root.rows("SELECT message FROM system.problems WHERE problem = 'server_full'")).join();
   const freeSpace = async () => {
-    await eventually(async () => assert.match(await messages(), /server 3 has no space for the copy/), 30_000);
+    await eventually(async () => assert.match(await messages(), /server 3 has no space for the copy/));
     disks[2].removeFiller();
   };
   await Promise.all([nodes[2].start(), freeSpace()]);
-  await eventually(async () => assert.equal(await messages(), ''), 30_000);
+  await eventually(async () => assert.equal(await messages(), ''));
   await untilHealthy(nodes);
 });
 
@@ -177,7 +177,7 @@ test('without an intact peer, a node changes nothing, and later keeps the writes
   await first.kill();
   await intact.start();
   await untilLogged(second, /installed the snapshot/);
-  await eventually(async () => assert.deepEqual(await intact.root().rows('SELECT id FROM chat.acks'), [[1]]), 30_000);
+  await eventually(async () => assert.deepEqual(await intact.root().rows('SELECT id FROM chat.acks'), [[1]]));
   await first.start();
   await untilLogged(first, /installed the snapshot/);
   await assertRepaired(nodes);

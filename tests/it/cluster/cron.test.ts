@@ -19,7 +19,7 @@ test('no run repeats after the leader fails', async (t) => {
   const job = await schedule(root, 'daily', SLOW_COMMAND, inTwoHours());
   const assertOneStart = async () => assert.equal((await root.rows('SELECT 1 FROM starts')).length, 1);
   clock.set(3);
-  await eventually(assertOneStart, 60_000);
+  await eventually(assertOneStart);
 
   // The leadership may have moved since the cluster started.
   const leader = await findLeader(nodes);
@@ -62,7 +62,7 @@ test('jobs reach the users of both groups', async (t) => {
     CREATE USER TABLE notes (id INT); CREATE USER TABLE ticks (n INT)`);
   for (const [group, user] of ['ann', 'bob'].entries()) {
     const shard = await shardOf(zero, user);
-    await eventually(() => zero.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`), 60_000);
+    await eventually(() => zero.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`));
     await root.ok(`EXECUTE AS USER '${user}' (INSERT INTO notes VALUES (1), (2))`);
   }
 

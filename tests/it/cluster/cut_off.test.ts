@@ -70,7 +70,7 @@ test('an isolated follower ends the subscriptions of every protocol, and the SDK
   await eventually(() => assert.deepEqual(shown(), [false, 1]));
 
   links.heal();
-  await eventually(() => assert.deepEqual(shown(), [true, 2]), 30_000);
+  await eventually(() => assert.deepEqual(shown(), [true, 2]));
   assert.equal(await idle.value('SELECT count(*) FROM t'), '2');
   idle.close();
 });

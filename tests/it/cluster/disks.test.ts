@@ -17,7 +17,7 @@ import type { Server } from '../lib/server.js';
 let nodes: Server[];
 let disks: SmallDisk[];
 let inserts: Inserts | undefined;
-const soon = <T>(probe: () => Promise<T> | T) => eventually(probe, 30_000);
+const soon = <T>(probe: () => Promise<T> | T) => eventually(probe);
 const diskOf = (node: Server) => disks[nodes.indexOf(node)];
 const idOf = (node: Server) => String(nodes.indexOf(node) + 1);
 const ready = async (node: Server) => (await (await fetch(`${node.url}/health/ready`)).json()) as { status: string };
@@ -194,7 +194,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
       );
     await Promise.all(disks.map((disk) => disk.fill(80 * mib)));
     inserts = new Inserts(nodes, 'default.big', 500_000);
-    await eventually(() => assert.ok(inserts!.rejected.size > 10 && nodes.every((n) => stored(n) > 16 * mib)), 60_000);
+    await eventually(() => assert.ok(inserts!.rejected.size > 10 && nodes.every((n) => stored(n) > 16 * mib)));
     await inserts.check();
     // A node with a full disk would not receive the DROP TABLE. Let all nodes catch up, and then leave each of them low
     // on space.
@@ -205,13 +205,11 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
       await assertDiskFull(nodes[0]);
     });
     await soon(() => nodes[0].root().ok('DROP TABLE IF EXISTS default.big'));
-    await eventually(
-      () =>
-        assert.deepEqual(
-          nodes.map(stored).filter((bytes) => bytes > 8 * mib),
-          [],
-        ),
-      120_000,
+    await eventually(() =>
+      assert.deepEqual(
+        nodes.map(stored).filter((bytes) => bytes > 8 * mib),
+        [],
+      ),
     );
   });
 });

@@ -32,7 +32,7 @@ const scenes: Record<string, () => Promise<void>> = {
 async function waitUntilHealthy(): Promise<void> {
   for (const node of nodes.filter((n) => n.alive())) {
     const servers = () => node.root().rows('SELECT status, keep_running FROM system.cluster');
-    await eventually(async () => assert.deepEqual(await servers(), Array(3).fill(['active', null])), 60_000);
+    await eventually(async () => assert.deepEqual(await servers(), Array(3).fill(['active', null])));
   }
 }
 
@@ -54,7 +54,7 @@ describe('the cluster pages', { concurrency: false }, () => {
       await waitUntilHealthy();
       await scenes[heading]?.();
       // Blocks are not retried, so wait until there is a leader.
-      await eventually(async () => nodes[0].alive() && (await nodes[0].root().ok('CLUSTER REBALANCE')), 30_000);
+      await eventually(async () => nodes[0].alive() && (await nodes[0].root().ok('CLUSTER REBALANCE')));
       blocks.forEach((block) => runBlock(nodes[0], block, substitutions));
     });
   }

@@ -50,7 +50,7 @@ test('a stream written on one follower can be read on the other, across a leader
     await eventually(async () => {
       const response = await writer.fetch('POST', path, word, { ...producer(i), ...(i === 19 ? CLOSE : {}) });
       assert.ok(response.ok, await response.text());
-    }, 60_000);
+    });
     assert.equal(await reader.read(path), words.slice(0, i + 1).join(''));
     if (i === 5) {
       await eventually(() => assert.equal(events.text, words.slice(0, 6).join('')));

@@ -63,7 +63,7 @@ async function runWithFaults(
   await nodes[0].root().ok("CREATE TABLE default.probes (id BIGINT DEFAULT SNOWFLAKE_ID()) WITH (TYPE = 'SHARED')");
   const checkers = [await registers(scene), await ledger(scene), await transfers(scene), await listAppends(scene)];
   const written = (at: Server[]) =>
-    eventually(() => random.pick(at).root().ok('INSERT INTO default.probes DEFAULT VALUES'), 60_000);
+    eventually(() => random.pick(at).root().ok('INSERT INTO default.probes DEFAULT VALUES'));
   await runWorkloads(checkers, async (isOver) => {
     const names = Object.keys(faults);
     for (let round = 0; round < rounds && !isOver(); round++) {
@@ -129,7 +129,7 @@ test('the linearizability checker detects stale reads and lost writes', () => {
   );
 });
 
-test('results that clients received remain valid under all leader faults', { timeout: 3_600_000 }, async () => {
+test('results that clients received remain valid under all leader faults', async () => {
   const { nodes, faults } = await start();
   const chosen = quick ? { killed: faults.killed, 'cut off': faults['cut off'] } : faults;
   await runWithFaults(nodes, chosen, full ? 100 : Object.keys(chosen).length);

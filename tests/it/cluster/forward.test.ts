@@ -137,7 +137,7 @@ describe('a follower', { concurrency: false }, () => {
     assert.equal((await root.rows('CONSUME FROM f.mirror FROM EARLIEST')).length, 2);
   });
 
-  test('forwards a slow body as it arrives', { timeout: 30_000 }, async () => {
+  test('forwards a slow body as it arrives', async () => {
     const socket = connect(follower.port, '127.0.0.1'),
       half = ' '.repeat(100_000);
     const before = proxiedBytes;
@@ -253,7 +253,7 @@ describe('a follower', { concurrency: false }, () => {
     assert.equal(reply.status, 403);
   });
 
-  test('finds the new leader and applies each idempotent write once', { timeout: 60_000 }, async () => {
+  test('finds the new leader and applies each idempotent write once', async () => {
     let done = 0;
     const write = async (id: number) => {
       const reply = await root.post(
@@ -299,20 +299,18 @@ describe('a follower', { concurrency: false }, () => {
   test('reports its status when the quorum is lost', { list: 'test-long', timeout: 60_000 }, async () => {
     await Promise.all(nodes.filter((n) => n !== follower).map((n) => n.kill()));
     for (const path of ['/health', '/v1/api/cluster/health']) {
-      await eventually(async () => assert.equal((await fetch(follower.url + path)).status, 503), 30_000);
+      await eventually(async () => assert.equal((await fetch(follower.url + path)).status, 503));
     }
     assert.deepEqual(await root.rows('SELECT status, is_leader FROM system.cluster ORDER BY status'), [
       ['active', false],
       ['offline', false],
       ['offline', false],
     ]);
-    await eventually(
-      async () =>
-        assert.deepEqual(
-          await root.rows("SELECT subject FROM system.problems WHERE problem = 'server_away' ORDER BY subject"),
-          await root.rows('SELECT CAST(node_id AS TEXT) FROM system.cluster WHERE NOT is_self ORDER BY node_id'),
-        ),
-      30_000,
+    await eventually(async () =>
+      assert.deepEqual(
+        await root.rows("SELECT subject FROM system.problems WHERE problem = 'server_away' ORDER BY subject"),
+        await root.rows('SELECT CAST(node_id AS TEXT) FROM system.cluster WHERE NOT is_self ORDER BY node_id'),
+      ),
     );
   });
 });

@@ -35,7 +35,7 @@ test('writes on other nodes do not wait for an isolated leader', { timeout: 40_0
   await Promise.all(others.map((n, i) => insert(n, i)));
   assert.deepEqual(await ids(others[0]), [0, 1]);
   links.heal();
-  assert.deepEqual(await eventually(() => ids(leader), 30_000), [0, 1]);
+  assert.deepEqual(await eventually(() => ids(leader)), [0, 1]);
 });
 
 test('writes on other nodes do not wait for a paused leader', { timeout: 40_000 }, async () => {
@@ -47,7 +47,7 @@ test('writes on other nodes do not wait for a paused leader', { timeout: 40_000 
   } finally {
     process.kill(leader.pid, 'SIGCONT');
   }
-  assert.deepEqual(await eventually(() => ids(leader), 30_000), [0, 1, 10, 11]);
+  assert.deepEqual(await eventually(() => ids(leader)), [0, 1, 10, 11]);
 });
 
 test('an erasure that an isolated leader could not commit can be retried', { timeout: 90_000 }, async () => {
@@ -61,7 +61,7 @@ test('an erasure that an isolated leader could not commit can be retried', { tim
   links.heal();
   assert.equal(failed.http, 503);
   await makeLeader(leader);
-  assert.match(await eventually(() => leader.root().message(drop), 30_000), /is being erased. Job ID/);
+  assert.match(await eventually(() => leader.root().message(drop)), /is being erased. Job ID/);
 });
 
 test('clients of an isolated node fail over to another node', { timeout: 40_000 }, async () => {
@@ -81,13 +81,11 @@ test('clients of an isolated node fail over to another node', { timeout: 40_000 
   await watch.ready();
   links.isolate(nodes.indexOf(isolated) + 1);
   await insert(leader, 20);
-  await eventually(
-    () =>
-      assert.deepEqual(
-        watch.getSnapshot().rows.map(({ id }) => id),
-        [20],
-      ),
-    30_000,
+  await eventually(() =>
+    assert.deepEqual(
+      watch.getSnapshot().rows.map(({ id }) => id),
+      [20],
+    ),
   );
   assert.deepEqual(disconnects, []);
   links.heal();

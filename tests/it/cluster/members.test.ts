@@ -22,7 +22,7 @@ async function statuses(at: Server): Promise<unknown[]> {
 async function allActive(ids: number[]): Promise<void> {
   for (const id of ids) {
     const expected = ids.map((i) => `${i} active`);
-    await eventually(async () => assert.deepEqual(await statuses(nodes[id - 1]), expected), 60_000);
+    await eventually(async () => assert.deepEqual(await statuses(nodes[id - 1]), expected));
   }
 }
 
@@ -119,7 +119,7 @@ describe('cluster membership', { concurrency: false }, () => {
         `duplicate node id 3: used by the servers at ${await rpcOf(nodes[2])} and ${rpc}`,
       );
       for (const each of [node, nodes[2], nodes[0]]) {
-        await eventually(() => assert.match(each.log(), duplicateError), 30_000);
+        await eventually(() => assert.match(each.log(), duplicateError));
       }
       await node.kill();
     }
@@ -181,13 +181,12 @@ describe('cluster membership', { concurrency: false }, () => {
   }, async () => {
     rmSync(nodes[1].dataDir, { recursive: true });
     await nodes[1].start();
-    await eventually(
-      () => assert.match(nodes[1].log(), /the peer rejected the connection: node 2 was removed from the cluster of/),
-      30_000,
+    await eventually(() =>
+      assert.match(nodes[1].log(), /the peer rejected the connection: node 2 was removed from the cluster of/),
     );
     assert.deepEqual(await statuses(nodes[0]), ['1 active', '3 active', '4 active']);
     const rpc = await rpcOf(nodes[1]);
-    await eventually(() => nodes[0].root().ok('CLUSTER JOIN $1 $2 $3', [2, rpc, nodes[1].url]), 30_000);
+    await eventually(() => nodes[0].root().ok('CLUSTER JOIN $1 $2 $3', [2, rpc, nodes[1].url]));
     await allActive([1, 2, 3, 4]);
   });
 

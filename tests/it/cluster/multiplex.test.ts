@@ -175,7 +175,7 @@ test('a client that does not read a large result delays no other client, and hol
     await other.rows(insert('meanwhile'));
     assert.equal(resultFiles(follower).length, 1);
     assert.deepEqual(resultFiles(leader), []);
-  }, 60_000);
+  });
   assert.equal(await follower.root().value(`${insert('y')} RETURNING repeat(label, 2000000)`), 'y'.repeat(2_000_000));
 
   slow.socket.resume();

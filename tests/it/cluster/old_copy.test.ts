@@ -16,7 +16,7 @@ import { makeTempDir, type Server } from '../lib/server.js';
 let nodes: Server[];
 const ids = async (at: Server) => (await at.root().rows('SELECT id FROM t ORDER BY id')).flat();
 const insert = (at: Server, id: number) =>
-  eventually(() => at.root().ok(`INSERT INTO t VALUES (${id}) ON CONFLICT DO NOTHING`), 60_000);
+  eventually(() => at.root().ok(`INSERT INTO t VALUES (${id}) ON CONFLICT DO NOTHING`));
 
 /** Copies the data directory of a stopped node, and returns a function that puts the copy back. */
 function snapshot(node: Server): () => void {
@@ -31,7 +31,7 @@ function snapshot(node: Server): () => void {
 /** Starts the node, and checks that it exits with this explanation and then cannot be started again. */
 async function assertRetires(node: Server, explanation: RegExp): Promise<void> {
   await node.start().catch(() => undefined); // the node may exit before it is ready
-  await eventually(() => assert.ok(!node.alive()), 60_000);
+  await eventually(() => assert.ok(!node.alive()));
   assert.equal((await node.wait()).code, 1, node.log());
   assert.match(node.log(), explanation);
   assert.match(readFileSync(join(node.dataDir, 'raft/retired'), 'utf8'), explanation);
@@ -170,5 +170,5 @@ test('a crashed node with rows that the new leader lacks stops and preserves tho
   rmSync(join(leader.dataDir, 'raft/retired'));
   assert.equal(recover(leader).status, 0);
   await leader.start();
-  await eventually(async () => assert.deepEqual(await ids(leader), [1, 2, 3, 4, 5]), 60_000);
+  await eventually(async () => assert.deepEqual(await ids(leader), [1, 2, 3, 4, 5]));
 });

@@ -42,7 +42,7 @@ const everywhere = (sql: string, rows: unknown[][]) =>
     for (const node of nodes) {
       assert.deepEqual(await node.root().rows(sql), rows);
     }
-  }, 30_000);
+  });
 
 describe('each node of a cluster', { concurrency: false }, () => {
   before(async () => {
@@ -192,7 +192,7 @@ describe('each node of a cluster', { concurrency: false }, () => {
     links.isolate(idOf(leader));
     assert.equal((await post(at(leader), { sql: 'SELECT id FROM e.t' })).status, 503);
     links.heal();
-    await eventually(() => Promise.all(nodes.map((n) => at(n).ok('DELETE FROM e.t WHERE TRUE'))), 30_000);
+    await eventually(() => Promise.all(nodes.map((n) => at(n).ok('DELETE FROM e.t WHERE TRUE'))));
   });
 
   test('uses text, GIN and vector indexes, also after a leader change', { timeout: 300_000 }, async () => {
@@ -216,7 +216,7 @@ describe('each node of a cluster', { concurrency: false }, () => {
         // the searches themselves trigger the index updates
         assert.ok((await rowsRead(node, text)) < 300 && (await rowsRead(node, near, [vector()])) < 1000);
         assert.ok((await rowsRead(node, like)) < 300);
-      }, 60_000);
+      });
       const rare = Array.from({ length: n / 500 }, (_, i) => (i + 1) * 500).filter((id) => !removed.includes(id));
       assert.deepEqual((await node.root().rows(text)).flat(), rare);
       assert.deepEqual((await node.root().rows(like)).flat(), rare);
@@ -231,7 +231,7 @@ describe('each node of a cluster', { concurrency: false }, () => {
     await add(4500);
     const { leader, others } = await roles();
     await check(others[0], []);
-    await eventually(() => root.ok(`CLUSTER TRANSFER LEADER ${idOf(others[0])}`), 30_000);
+    await eventually(() => root.ok(`CLUSTER TRANSFER LEADER ${idOf(others[0])}`));
     await root.all(`DELETE FROM e.docs WHERE id = 500;
       UPDATE e.docs SET body = 'common' WHERE id = 1000; UPDATE e.docs SET e = '[9, 9, 9, 9]' WHERE id = 1`);
     await add(500);

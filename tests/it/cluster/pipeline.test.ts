@@ -178,7 +178,7 @@ class Workload {
 
   async advance(increments: number): Promise<void> {
     const goal = this.acknowledged.size + increments;
-    await eventually(() => assert.ok(this.acknowledged.size >= goal), 60_000);
+    await eventually(() => assert.ok(this.acknowledged.size >= goal));
   }
 
   /** Stops the clients, and compares everything that they have seen with the committed data. */

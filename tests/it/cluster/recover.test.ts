@@ -13,7 +13,7 @@ import { describe, test } from '../lib/test.js';
 let nodes: Server[];
 const ids = async (at: Server) => (await at.root().rows('SELECT id FROM r.t ORDER BY id')).flat();
 const insert = (at: Server, id: number) =>
-  eventually(() => at.root().ok(`INSERT INTO r.t VALUES (${id}) ON CONFLICT DO NOTHING`), 30_000);
+  eventually(() => at.root().ok(`INSERT INTO r.t VALUES (${id}) ON CONFLICT DO NOTHING`));
 
 describe('a cluster that has lost its quorum', { concurrency: false }, () => {
   let survivor: Server;
@@ -47,7 +47,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
         'not responded for at least \\d+s\\. Restart these nodes\\. .* --cluster-recover .*: ' +
         'node 3 has term \\d+, index \\d+',
     );
-    await eventually(() => assert.match(survivor.log(), noQuorum), 30_000);
+    await eventually(() => assert.match(survivor.log(), noQuorum));
     const root = survivor.root();
     assert.match(
       (await root.value("SELECT message FROM system.problems WHERE problem = 'no_majority'")) as string,
@@ -78,7 +78,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
       const staleDataError = new RegExp(
         `node ${i + 1} has data from before the recovery of its cluster \\(incarnation 1; node 3 has 2`,
       );
-      await eventually(() => assert.ok(!old.alive()), 30_000);
+      await eventually(() => assert.ok(!old.alive()));
       assert.equal((await old.wait()).code, 1);
       assert.match(old.log(), staleDataError);
       await eventually(() => assert.match(survivor.log(), staleDataError));
@@ -92,18 +92,16 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
   });
 
   test('accepts those nodes again once their data directories are empty', { list: 'test-long' }, async () => {
-    await eventually(
-      async () =>
-        // purge the log, so that the wiped nodes need a snapshot transfer
-        assert.ok(Number((await survivor.root().objects('CLUSTER PURGE 1000'))[0].upto) > 1),
-      30_000,
+    await eventually(async () =>
+      // purge the log, so that the wiped nodes need a snapshot transfer
+      assert.ok(Number((await survivor.root().objects('CLUSTER PURGE 1000'))[0].upto) > 1),
     );
     for (const old of lost) {
       rmSync(old.dataDir, { recursive: true });
       await old.start();
     }
     const statuses = async () => (await survivor.root().rows('SELECT status FROM system.cluster')).flat();
-    await eventually(async () => assert.deepEqual(await statuses(), ['active', 'active', 'active']), 60_000);
+    await eventually(async () => assert.deepEqual(await statuses(), ['active', 'active', 'active']));
     const digests = await eventually(() => survivor.root().rows('SELECT DISTINCT digest, error FROM system.digests'));
     assert.deepEqual(digests, [[digests[0][0], null]]);
     assert.match(lost[0].log(), /starting a snapshot transfer/);

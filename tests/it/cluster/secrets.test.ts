@@ -16,7 +16,7 @@ const secrets = (secret: string, previous = ''): Config => ({
   'auth.jwt_previous_secret': previous,
 });
 let nodes: Server[];
-const soon = <T>(probe: () => Promise<T> | T) => eventually(probe, 30_000);
+const soon = <T>(probe: () => Promise<T> | T) => eventually(probe);
 const ready = (node: Server) => soon(async () => assert.equal((await fetch(`${node.url}/health/ready`)).status, 200));
 const at = (node: Server, token: string) =>
   new Client(

@@ -38,7 +38,7 @@ after(() => Promise.all(nodes.map((node) => node.stop())));
 test('the leader resigns if its followers reach each other', async () => {
   links.separate([idOf(leader)], [idOf(followers[0])]);
   writeFileSync(stallFile(idOf(leader)), '');
-  await eventually(async () => assert.equal(await readiness(leader), 'disk_stalled'), 30_000);
+  await eventually(async () => assert.equal(await readiness(leader), 'disk_stalled'));
   await (await findLeader(followers)).root().ok('CREATE SHARED TABLE t (id INT PRIMARY KEY)');
 });
 

@@ -24,7 +24,7 @@ const idOf = (node: Server) => String(nodes.indexOf(node) + 1);
 const stall = (node: Server) => writeFileSync(join(dir, idOf(node)), '');
 const resume = (node: Server) => rmSync(join(dir, idOf(node)), { force: true });
 const becomes = (actual: () => Promise<unknown>, expected: unknown) =>
-  eventually(async () => assert.deepEqual(await actual(), expected), 30_000);
+  eventually(async () => assert.deepEqual(await actual(), expected));
 const term = async (node: Server) =>
   ((await (await fetch(`${node.url}/v1/api/cluster/health`)).json()) as { current_term: number }).current_term;
 const stalledDisks = async (node: Server) =>

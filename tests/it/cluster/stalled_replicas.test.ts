@@ -23,7 +23,7 @@ const attach = () => uploadOk(leader.root(), insert(), { doc: `content ${lastId}
 
 async function recover(): Promise<void> {
   followers.forEach(resume);
-  await eventually(() => assert.deepEqual(followers.map(stored), [stored(leader), stored(leader)]), 30_000);
+  await eventually(() => assert.deepEqual(followers.map(stored), [stored(leader), stored(leader)]));
 }
 
 before(async () => {
@@ -58,7 +58,7 @@ test('an export completes with a quorum, and the slow follower gets it later', a
   const id = /UE-\w+/.exec(await ann.message('EXPORT USER DATA'))![0];
   // The limit is below the 30 seconds for which the leader waits for a node that the quorum needs.
   const status = `SELECT status FROM system.jobs WHERE job_id = '${id}'`;
-  await eventually(async () => assert.equal(await leader.root().value(status), 'completed'), 25_000);
+  await eventually(async () => assert.equal(await leader.root().value(status), 'completed'));
   assert.deepEqual(copies(), [0, 1]);
   const listed = async (node: Server) => {
     const rows = await node.root().rows('SELECT job_id, status, download_url FROM system.exports');
@@ -68,14 +68,14 @@ test('an export completes with a quorum, and the slow follower gets it later', a
   for (const node of followers)
     await eventually(async () => assert.deepEqual(await listed(node), await listed(leader)));
   resume(followers[0]);
-  await eventually(() => assert.deepEqual(copies(), [1, 1]), 30_000);
+  await eventually(() => assert.deepEqual(copies(), [1, 1]));
 });
 
 test('uploads wait for a quorum without delaying queries', async () => {
   followers.forEach(stall);
   const [files, rows] = [stored(leader).length, lastId];
   const uploads = Promise.all(Array.from({ length: 8 }, attach));
-  await eventually(() => assert.ok(stored(leader).length >= files + 4), 30_000);
+  await eventually(() => assert.ok(stored(leader).length >= files + 4));
   // This query is too long for an event loop.
   assert.equal(await leader.root().value('SELECT count(md5(i::text)) FROM generate_series(1, 50000) s(i)'), '50000');
   assert.equal(await leader.root().value('SELECT count(*) FROM docs'), String(rows));
@@ -90,5 +90,5 @@ test('an upload fails if no follower stores it, and leaves no file', { list: 'qu
   assert.equal(reply.http, 503);
   assert.match(reply.error!.message, /has not stored it in time/);
   followers.forEach(resume);
-  await eventually(() => assert.deepEqual(nodes.map(stored), [earlier, earlier, earlier]), 30_000);
+  await eventually(() => assert.deepEqual(nodes.map(stored), [earlier, earlier, earlier]));
 });

@@ -240,12 +240,12 @@ describe('three nodes', { concurrency: false }, () => {
         [null, null, 'node 3 is not responding'],
       );
       await nodes[2].start();
-      await eventually(() => assert.match(nodes[2].log(), /starting a snapshot transfer/), 30_000);
+      await eventually(() => assert.match(nodes[2].log(), /starting a snapshot transfer/));
       const websockets = async () =>
         Number(
           await nodes[2].root().value("SELECT metric_value FROM system.stats WHERE metric_name = 'websocket_sessions'"),
         );
-      await eventually(async () => assert.ok((await websockets()) >= 3), 60_000);
+      await eventually(async () => assert.ok((await websockets()) >= 3));
       assert.ok((await metric(nodes[0], 'moved_clients_total'))[0] >= 3);
       assert.equal(await nodes[2].root().value('SELECT count(*) FROM s.t WHERE id >= 10'), '3');
     } finally {

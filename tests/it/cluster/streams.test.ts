@@ -58,7 +58,7 @@ class Copy {
     }
   }
   async waitForRows(rows: unknown[][]): Promise<void> {
-    await eventually(() => assert.deepEqual(this.rows, new Map(rows as [unknown, unknown][])), 20_000);
+    await eventually(() => assert.deepEqual(this.rows, new Map(rows as [unknown, unknown][])));
     assert.deepEqual(this.faults, []);
   }
 }
@@ -147,7 +147,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await at(nodes[2]).ok("INSERT INTO s.gone VALUES (3, 'newer', 7)");
     await (await nodes[0].createUser('bob')).ok("INSERT INTO s.gone VALUES (4, 'his', 8)");
     await nodes[0].root().ok("DROP USER 'bob' IMMEDIATELY");
-    const next = await eventually(() => nodes[0].recreateUser('bob'), 30_000);
+    const next = await eventually(() => nodes[0].recreateUser('bob'));
     for (const node of nodes) {
       assert.deepEqual(await at(node).rows('SELECT id, more FROM s.gone ORDER BY id'), [
         [2, null],
@@ -206,13 +206,13 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
       return Number(((await reply.json()) as { results: { rows: unknown[][] }[] }).results[0].rows[0][0]);
     };
     const allHave = (count: number) =>
-      eventually(async () => assert.deepEqual(await Promise.all(nodes.map(stale)), [count, count, count]), 30_000);
+      eventually(async () => assert.deepEqual(await Promise.all(nodes.map(stale)), [count, count, count]));
     for (const [i, end] of (['kill', 'stop'] as const).entries()) {
       await allHave(n + i);
       const leader = await findLeader(nodes),
         other = nodes.find((x) => x !== leader)!;
       await leader[end]();
-      await eventually(() => at(other).ok(`INSERT INTO s.kept VALUES (${n + i}, 'later')`), 30_000);
+      await eventually(() => at(other).ok(`INSERT INTO s.kept VALUES (${n + i}, 'later')`));
       assert.deepEqual((await at(other).rows('SELECT id FROM s.kept ORDER BY _seq')).flat(), range(0, n + i + 1));
       await leader.start();
     }
@@ -229,7 +229,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
       await nodes[index].kill();
       await Promise.all([
         nodes[index].start(),
-        eventually(() => leader.root().ok(`CLUSTER TRANSFER LEADER ${index + 1}`), 30_000),
+        eventually(() => leader.root().ok(`CLUSTER TRANSFER LEADER ${index + 1}`)),
       ]);
       assert.deepEqual(await eventually(() => ids(at(nodes[index]), 'restarted')), [1, 2]);
     }
@@ -252,8 +252,8 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     });
     for (let i = 0; i < (full ? 30 : 6); i++) {
       const before = acknowledged.length;
-      await eventually(() => nodes[0].root().ok(`CLUSTER TRANSFER LEADER ${(i % 3) + 1}`), 30_000);
-      await eventually(() => assert.ok(acknowledged.length > before + 20 || next >= 9000), 30_000);
+      await eventually(() => nodes[0].root().ok(`CLUSTER TRANSFER LEADER ${(i % 3) + 1}`));
+      await eventually(() => assert.ok(acknowledged.length > before + 20 || next >= 9000));
     }
     done = true;
     await Promise.all(writers);
@@ -318,9 +318,9 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await eventually(async () => {
       assert.notEqual(await findLeader(nodes.filter((x) => x !== old)), old);
       await at(other).all("DELETE FROM s.moved WHERE id IN (1, 3); INSERT INTO s.moved VALUES (4, 'after')");
-    }, 30_000);
+    });
     links.heal();
-    await eventually(() => at(old).ok("INSERT INTO s.moved VALUES (2, 'again')"), 30_000);
+    await eventually(() => at(old).ok("INSERT INTO s.moved VALUES (2, 'again')"));
     await Promise.all(
       copies.map((c) =>
         c.waitForRows([

@@ -44,7 +44,7 @@ const inFlight = (topic: string, n: number) =>
       const sql = `SELECT in_flight FROM system.topic_groups WHERE topic_id = '${topic}'`;
       assert.equal(Number(await node.root().value(sql)), n);
     }
-  }, 30_000);
+  });
 
 describe('topics in a cluster', { concurrency: false }, () => {
   before(async () => {
@@ -110,7 +110,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
     let sent = 0;
     const publish = (through: Server) => call(through, 'publish', { topic_id, key: 'k', value: `m${sent++}` });
     const acknowledge = async () => {
-      await eventually(() => assert.equal(received.length, sent), 30_000);
+      await eventually(() => assert.equal(received.length, sent));
       socket.send({ type: 'ack', id: 'w', upto_offset: sent - 1 });
       await socket.find((m) => m.type === 'ack_done' && m.acknowledged_offset === sent - 1, 0, 30_000);
     };
@@ -118,7 +118,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
       eventually(async () => {
         await home.root().ok(`CLUSTER TRANSFER LEADER ${nodes.indexOf(node) + 1}`);
         assert.equal(await findLeader(nodes), node);
-      }, 30_000);
+      });
     for (const change of [() => transferLeadership(home), () => transferLeadership(other), () => other.kill()]) {
       await publish(other);
       await inFlight(topic_id, 1);
@@ -193,7 +193,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
       });
     };
     const ready = (node: Server) =>
-      eventually(async () => assert.equal((await fetch(`${node.url}/health/ready`)).status, 200), 60_000);
+      eventually(async () => assert.equal((await fetch(`${node.url}/health/ready`)).status, 200));
     for (const node of nodes) {
       await add();
       await node.restart();

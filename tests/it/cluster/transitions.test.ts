@@ -337,7 +337,7 @@ async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
 }
 
 function testCell(name: string, list: Options['list'], body: (cell: Cell) => Promise<void>): void {
-  test(name, { list, timeout: 3 * PATIENCE_MS }, async (t) => {
+  test(name, { list }, async (t) => {
     const cell = new Cell();
     t.after(() => cell.close());
     await body(cell);

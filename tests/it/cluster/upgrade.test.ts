@@ -33,21 +33,19 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
       await sleep(5); // keeps the load light, so that restarts get enough CPU time
     }
   }
-  const waitForWrites = (n = acknowledged.length + 10) => eventually(() => assert.ok(acknowledged.length >= n), 60_000);
+  const waitForWrites = (n = acknowledged.length + 10) => eventually(() => assert.ok(acknowledged.length >= n));
   const waitUntilAllActive = () =>
-    eventually(
-      async () =>
-        assert.deepEqual(
-          await (await findLeader(nodes)).root().rows("SELECT COUNT(*) FROM system.cluster WHERE status = 'active'"),
-          [['3']],
-        ),
-      60_000,
+    eventually(async () =>
+      assert.deepEqual(
+        await (await findLeader(nodes)).root().rows("SELECT COUNT(*) FROM system.cluster WHERE status = 'active'"),
+        [['3']],
+      ),
     );
   async function restart(node: Server, program: string): Promise<void> {
     await node.stop();
     node.binary = program;
     await node.start();
-    await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 60_000);
+    await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'));
     await waitUntilAllActive();
     await waitForWrites();
   }
@@ -60,7 +58,7 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     const reply = await nodes[0].root().sql('CLUSTER UPGRADE');
     return reply.error?.message ?? reply.results[0].message!;
   };
-  const expectUpgradeResult = (text: RegExp) => eventually(async () => assert.match(await upgrade(), text), 30_000);
+  const expectUpgradeResult = (text: RegExp) => eventually(async () => assert.match(await upgrade(), text));
   let backups = 0;
   const runJob = () =>
     eventually(async () => {
@@ -68,7 +66,7 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
       const job = await awaitJob(root, jobOf(await root.message(`BACKUP DATABASE TO 'backup-${backups++}'`))!);
       assert.equal(job.status, 'completed');
       return String(job.job_id);
-    }, 60_000);
+    });
   const hasNewFormat = (node: Server) =>
     readdirSync(join(node.dataDir, 'raft'))
       .filter((n) => n.startsWith('log-'))
@@ -76,12 +74,10 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
 
   before(async () => {
     nodes = await startCluster({ config: { 'cluster.replace_after_ms': 1000 } });
-    await eventually(
-      () =>
-        nodes[0]
-          .root()
-          .all('CREATE NAMESPACE IF NOT EXISTS u; ' + 'CREATE SHARED TABLE IF NOT EXISTS u.t (id BIGINT PRIMARY KEY)'),
-      60_000,
+    await eventually(() =>
+      nodes[0]
+        .root()
+        .all('CREATE NAMESPACE IF NOT EXISTS u; ' + 'CREATE SHARED TABLE IF NOT EXISTS u.t (id BIGINT PRIMARY KEY)'),
     );
     writers = [write(), write()];
   });
@@ -107,7 +103,7 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     assert.deepEqual(nodes.map(hasNewFormat), [false, false, false]);
     await roll(oldBinary);
     for (const node of nodes) {
-      assert.equal((await eventually(() => awaitJob(node.root(), job), 30_000)).status, 'completed');
+      assert.equal((await eventually(() => awaitJob(node.root(), job))).status, 'completed');
     }
   });
 
@@ -122,7 +118,7 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
 
   test('rejects the old version after the upgrade, with or without data', async () => {
     const node = nodes[2];
-    await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 30_000);
+    await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'));
     await node.kill();
     node.binary = oldBinary;
     await assert.rejects(
@@ -131,10 +127,7 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     );
     rmSync(node.dataDir, { recursive: true });
     await node.start();
-    await eventually(
-      () => assert.match(node.log(), /uses format 30, but node 3 supports formats only up to 29/),
-      30_000,
-    );
+    await eventually(() => assert.match(node.log(), /uses format 30, but node 3 supports formats only up to 29/));
   });
 
   test('sends a snapshot to a node with the new version and no data', async () => {
@@ -146,7 +139,7 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     done = true;
     await Promise.all(writers);
     for (const node of nodes) {
-      const rows = await eventually(() => node.root().rows(`SELECT id FROM u.t LIMIT ${next}`), 30_000);
+      const rows = await eventually(() => node.root().rows(`SELECT id FROM u.t LIMIT ${next}`));
       const stored = new Set(rows.map(([id]) => Number(id)));
       assert.deepEqual(
         acknowledged.filter((id) => !stored.has(id)),

@@ -49,7 +49,7 @@ test('a node that listens on all interfaces advertises the address at which it i
   ];
   for (const server of [first, node]) {
     const sql = 'SELECT rpc_addr, api_addr FROM system.cluster ORDER BY node_id';
-    await eventually(async () => assert.deepEqual(await server.root().rows(sql), addresses), 30_000);
+    await eventually(async () => assert.deepEqual(await server.root().rows(sql), addresses));
   }
 });
 

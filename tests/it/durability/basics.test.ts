@@ -171,7 +171,7 @@ class Writer {
   }
 }
 
-test(`writes survive ${rounds} rounds of kill -9 with ${writers} writers`, { timeout: 600_000 }, async () => {
+test(`writes survive ${rounds} rounds of kill -9 with ${writers} writers`, async () => {
   const all = Array.from(
     { length: writers },
     (_, i) => new Writer(i, users[i % users.length], i % 3 === 2 ? 'd.pool' : 'd.own'),
@@ -188,7 +188,7 @@ test(`writes survive ${rounds} rounds of kill -9 with ${writers} writers`, { tim
       await c.connect();
     }
     const work = all.map((w) => w.run());
-    await eventually(() => assert.ok(all.reduce((n, w) => n + w.acked, 0) > round * 10), 30_000);
+    await eventually(() => assert.ok(all.reduce((n, w) => n + w.acked, 0) > round * 10));
     await sleep(random.range(50, 350));
     await server.kill();
     await Promise.all(work);

@@ -52,7 +52,7 @@ afterEach(() => server.stop());
 const row = (id: number, bytes: number): string => `(${id}, '\\x${randomBytes(bytes).toString('hex')}')`;
 
 /** Runs a statement, retrying until it succeeds. A compaction can briefly use the last free space of a small disk. */
-const runWithRetry = (sql: string): Promise<unknown> => eventually(() => root.ok(sql), 20_000);
+const runWithRetry = (sql: string): Promise<unknown> => eventually(() => root.ok(sql));
 
 async function assertDiskFull(sql: string): Promise<void> {
   const reply = await root.sql(sql);
@@ -133,7 +133,7 @@ test("DELETE and DROP TABLE still work when the server's own rows fill the disk"
   await runWithRetry('DELETE FROM d.t WHERE id < 10');
   assert.equal(await root.value('SELECT count(*) FROM d.t'), String(rows - 10));
   await runWithRetry('DROP TABLE d.t');
-  await eventually(() => assertWritable(true), 30_000);
+  await eventually(() => assertWritable(true));
   await runWithRetry('CREATE TABLE d.t (id BIGINT PRIMARY KEY)');
 });
 
@@ -215,7 +215,7 @@ test('writes survive a repeatedly full disk and kill -9', { list: 'test-long', s
       freeSpace();
       if (i < 5) {
         const areWriting = (): boolean => writers.every((w, k) => w.acked.size > acked[k]! + 3);
-        await eventually(() => assert.ok(areWriting(), 'writes fail although there is free space'), 20_000);
+        await eventually(() => assert.ok(areWriting(), 'writes fail although there is free space'));
       }
     }
     await server.kill();

@@ -80,7 +80,7 @@ test('a zeroed sector is detected among the older commits of a server that does 
   await server.root().ok('CREATE SHARED TABLE t (body TEXT)');
   const hole = syncedBytes(server) + 50_000;
   for (let i = 0; i < 100; i++) await server.root().ok("INSERT INTO t VALUES (repeat('x', 1000))");
-  await eventually(() => assert.ok(syncedBytes(server) > hole + 10_000), 60_000);
+  await eventually(() => assert.ok(syncedBytes(server) > hole + 10_000));
   await server.kill();
   writeFileSync(newestLog(server), readFileSync(newestLog(server)).fill(0, hole, hole + 1024));
   await assert.rejects(server.start(), /wrong checksum/);
@@ -108,19 +108,19 @@ for (const isReverted of [false, true]) {
         const path = await root.value('SELECT last_backup FROM system.backup_schedules');
         assert.notEqual(path, previous);
         return path;
-      }, 60_000);
+      });
     await root.all(`CREATE SHARED TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1);
       CREATE BACKUP SCHEDULE s TO '${location}' EVERY '1 day' WITH LOG`);
     const first = await backupAfter(null);
     // A shutdown completes the log only if its reader has started.
-    await eventually(() => statSync(`${first}/data/log`), 60_000);
+    await eventually(() => statSync(`${first}/data/log`));
     const snapshot = makeTempDir();
     if (isReverted) {
       await server.stop();
       cpSync(storeOf(server), snapshot, { recursive: true });
       await server.start();
       const isReading = 'SELECT restorable_until > last_success_at FROM system.backup_schedules';
-      await eventually(async () => assert.equal(await root.value(isReading), true), 60_000);
+      await eventually(async () => assert.equal(await root.value(isReading), true));
     }
     const cut = syncedBytes(server);
     await root.ok('INSERT INTO t VALUES (2)');
@@ -214,7 +214,7 @@ test('a receipt warns of the files that lost commits may have in another storage
 
   await server.start();
   await root.ok("DROP USER 'ann' IMMEDIATELY");
-  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 90_000);
+  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
   const outstanding = () => root.value('SELECT outstanding FROM system.erasures');
   assert.equal(await outstanding(), 'any files of lost commits');
   rmSync(join(server.dataDir, 'lost-commits'));

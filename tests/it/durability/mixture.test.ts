@@ -100,9 +100,8 @@ test('a random concurrent workload causes no internal error or corruption', { ti
   await server.kill();
   assert.match(checkData(server.dataDir), /no problems found$/, 'after a kill');
   await server.start();
-  await eventually(
-    async () => assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'),
-    30_000,
+  await eventually(async () =>
+    assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'),
   );
   await server.stop();
   assert.match(checkData(server.dataDir), /no problems found$/, 'after a stop');

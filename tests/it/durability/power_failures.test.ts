@@ -53,11 +53,11 @@ for (const isEncrypted of [false, true]) {
       const target = writes + random.range(1, 60);
       const maxBytes = random.pick([500, 200_000, 200_000]);
       const writers = durable.map((_, id) => write(id, maxBytes));
-      await eventually(() => assert.ok(writes >= target), 60_000);
+      await eventually(() => assert.ok(writes >= target));
       if (isSync && random.chance(0.5)) {
         // The inventory is most likely to claim too much just after it has been written.
         const before = readInventory();
-        await eventually(() => assert.notEqual(readInventory(), before), 60_000);
+        await eventually(() => assert.notEqual(readInventory(), before));
       }
       await crash();
       await Promise.all(writers);

@@ -254,7 +254,7 @@ async function round(random: Random): Promise<string[]> {
 
   const faults: string[] = [];
   if (server.alive()) {
-    await server.stop(20_000 * slow).catch((e: Error) => faults.push(e.message));
+    await server.stop().catch((e: Error) => faults.push(e.message));
     if (typeof longest !== 'number') {
       faults.push(`an INSERT of the neighbor failed: ${longest.message}`);
     } else if (long && longest > (3000 + 20 * quiet) * slow) {

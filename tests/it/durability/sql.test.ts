@@ -237,7 +237,7 @@ test(`writes of every kind and index builds survive ${rounds} rounds of kill -9`
   };
   for (let round = 1; round <= rounds; round++) {
     const work = [...writers.map((w) => w.run()), builder(round)];
-    await eventually(() => assert.ok(writers.reduce((n, w) => n + w.acked, 0) > round * 3), 30_000);
+    await eventually(() => assert.ok(writers.reduce((n, w) => n + w.acked, 0) > round * 3));
     await sleep(random.range(150, 700));
     await server.kill();
     await Promise.all(work);
@@ -265,7 +265,7 @@ test(`writes of every kind and index builds survive ${rounds} rounds of kill -9`
         JSON.stringify(rows),
       );
       return rows.map((r) => r.map(String));
-    }, 20_000);
+    });
     const seen = new Set<string>();
     for (const [table, column, index] of indexes.filter((x) => x[2].startsWith('x_'))) {
       const newest = indexes.filter((x) => x[0] === table && x[1] === column && x[2].startsWith('x_'));

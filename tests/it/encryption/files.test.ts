@@ -240,7 +240,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
           [],
           sql,
         );
-      }, 10_000);
+      });
     }
     assert.match(names.join(), /decrypted-/);
     assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')), []);

@@ -28,7 +28,7 @@ async function run(server: Server, sql: string): Promise<void> {
       [],
     );
     assert.equal(await server.root().value('SELECT state FROM system.encryption'), 'on');
-  }, 60_000);
+  });
 }
 
 test('the guide enables encryption, restores on a new machine and rotates the key', async (t) => {

@@ -16,7 +16,7 @@ import { describe, test } from '../lib/test.js';
 const MASTER = masterKey('a'),
   PAGE = 1024;
 const config = { 'encryption.master_key': MASTER, 'jobs.retry_backoff_ms': 200, 'jobs.max_retries': 10 };
-const soon = <T>(check: () => Promise<T>) => eventually(check, 90_000);
+const soon = <T>(check: () => Promise<T>) => eventually(check);
 const setTo = (dir: string) => `ALTER ENCRYPTION SET KEYRING TO '${dir}'`;
 const keysIn = (dir: string) => readKeyring(dir, MASTER);
 const copied = (root: Client) =>

@@ -142,9 +142,9 @@ describe('an encrypted store', { concurrency: true }, () => {
       rmSync(other.dataDir, { recursive: true });
       other.configure({ 'encryption.master_key': key, 'encryption.previous_master_key': '' });
       await other.start();
-      await eventually(async () => assert.match(other.log(), error), 30_000);
+      await eventually(async () => assert.match(other.log(), error));
       const problems = () => other.root().rows('SELECT message FROM system.problems');
-      await eventually(async () => assert.match(String(await problems()), error), 30_000);
+      await eventually(async () => assert.match(String(await problems()), error));
     }
   });
 

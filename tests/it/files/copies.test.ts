@@ -42,7 +42,7 @@ async function start(t: TestContext, config: Config = {}, env = {}) {
     root,
     ann: await server.createUser('ann'),
     bob: await server.createUser('bob'),
-    untilStored: (n: number) => eventually(() => assert.equal(stored().length, n, stored().join('\n')), 30_000),
+    untilStored: (n: number) => eventually(() => assert.equal(stored().length, n, stored().join('\n'))),
   };
 }
 
@@ -226,7 +226,7 @@ for (const [name, config] of Object.entries({ plaintext: {}, encrypted: ENCRYPTE
     for (let round = 1; round <= scaled(2); round++) {
       for (const user of names) clients[user] = await server.login(user);
       for (let i = 0; i < 120; i++) await step();
-      const needed = await eventually(compare, 30_000); // a background task releases the files of dropped columns
+      const needed = await eventually(compare); // a background task releases the files of dropped columns
       await (random.chance(0.5) ? server.kill() : server.stop());
       assert.match(checkData(server.dataDir, keys), /no problems found/);
       clock.set(2 * round);

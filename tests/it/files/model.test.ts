@@ -150,7 +150,7 @@ test('rows and their files match a model over many simulated hours', { skip }, a
     assert.match(checkData(server.dataDir), /no problems found/);
     clock.set(2 * round);
     await server.start(); // startup removes files whose retention has expired
-    await eventually(() => models.forEach((model) => model.checkStorage(server.dataDir)), 20_000);
+    await eventually(() => models.forEach((model) => model.checkStorage(server.dataDir)));
     await Promise.all(models.map((model) => model.compare()));
   }
   // After the restart, the server's first scan for unreferenced files finds the files of the dropped columns. Those
@@ -163,6 +163,6 @@ test('rows and their files match a model over many simulated hours', { skip }, a
   clock.set(100);
   await server.start();
   own!.rows.clear();
-  await eventually(() => own!.checkStorage(server.dataDir), 20_000);
+  await eventually(() => own!.checkStorage(server.dataDir));
   await server.stop();
 });

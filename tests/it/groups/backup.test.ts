@@ -31,7 +31,7 @@ async function run(server: Server, sql: string, status = 'completed'): Promise<s
 /** Moves a user's shard, once the tasks that pin it have ended. */
 async function move(server: Server, user: string, group: number): Promise<void> {
   const shard = await shardOf(zero.root(), user);
-  await eventually(() => server.root().ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`), 60_000);
+  await eventually(() => server.root().ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`));
 }
 
 async function asEach(sql: string): Promise<unknown[]> {
@@ -67,7 +67,7 @@ const nextBackup = (previous: unknown = null) =>
     const [row] = await zero.root().objects('SELECT * FROM system.backup_schedules');
     assert.notEqual(row.last_backup, previous, JSON.stringify(row));
     return String(row.last_backup);
-  }, 60_000);
+  });
 
 before(async () => {
   cluster = await startGroups([1], config);
@@ -171,7 +171,7 @@ test('the pending messages of all groups and their logs are restored', { list: '
     await eventually(async () => {
       messages.push(...(await consume(server, group)));
       assert.equal(messages.length, count);
-    }, 30_000);
+    });
     return messages;
   }
   await root.all(`CREATE NAMESPACE q; CREATE USER TABLE q.jobs (id INT PRIMARY KEY);
@@ -246,7 +246,7 @@ test('a restore survives the crashes of groups in each phase, and a backup fails
   await eventually(async () => {
     const files = filesBelow(String(cluster.config['storage.local_url']));
     assert.equal(files.filter((file) => file.endsWith('.parquet')).length, USERS.length, files.join('\n'));
-  }, 60_000);
+  });
   assert.deepEqual(await currentState(), original);
 });
 

@@ -19,10 +19,7 @@ const clock = adjustableClock();
 let cluster: Sharded, zero: Server, one: Server, root: Client, ann: Client, shard: number;
 const move = (group: number) => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`);
 const hasProblem = (name: string) =>
-  eventually(
-    async () => assert.ok((await root.rows('SELECT problem FROM system.problems')).flat().includes(name)),
-    30_000,
-  );
+  eventually(async () => assert.ok((await root.rows('SELECT problem FROM system.problems')).flat().includes(name)));
 
 before(async () => {
   const config = {
@@ -102,7 +99,7 @@ test('DROP COLUMN releases the files of rows in other groups', async () => {
   const status = async () => (await download(ann, one.url, 'a.old', { sub: file.sub, at: storedName(file) })).status;
   assert.equal(await status(), 200);
   await root.ok('ALTER TABLE a.old DROP COLUMN f');
-  await eventually(async () => assert.equal(await status(), 404), 60_000);
+  await eventually(async () => assert.equal(await status(), 404));
 });
 
 test('an upload that a move interrupts leaves no second file', async () => {
@@ -145,7 +142,7 @@ test("an agent's watch follows its user's shard", async () => {
   const sql = 'SELECT id FROM a.old';
   const { cursor } = await agent.ok('watch', { sql, seconds: 0 });
   const watched = agent.ok('watch', { sql, since: cursor, seconds: 50 });
-  await eventually(async () => assert.equal(await root.value('SELECT count(*) FROM system.live'), '1'), 30_000);
+  await eventually(async () => assert.equal(await root.value('SELECT count(*) FROM system.live'), '1'));
   await move(0);
   await ann.ok('INSERT INTO a.old VALUES (4)');
   assert.deepEqual((await watched).rows, [['put', 4]]);
@@ -163,7 +160,7 @@ test('temporary tables and erasures let a move finish, and it does not displace 
         await root.rows("SELECT 1 FROM system.jobs WHERE job_type LIKE 'backup%' AND finished_at IS NULL"),
         [],
       );
-    }, 60_000);
+    });
   await ann.ok("INSERT INTO a.t SELECT i, repeat('x', 500000) FROM generate_series(10, 25) i");
   await root.all(`CREATE USER 'erased' WITH PASSWORD '${PASSWORD}';
     CREATE BACKUP SCHEDULE daily TO '${backups}' EVERY '1 day' KEEP 1 WITH LOG`);
@@ -180,7 +177,7 @@ test('temporary tables and erasures let a move finish, and it does not displace 
   wire.close();
   await moved;
   assert.equal((await scrape(zero.url)).get('cluster_moves_total{result="aborted"}'), 0);
-  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 60_000);
+  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
 
   await untilBackups(2);
   assert.ok(readdirSync(backups).includes(scheduled));
@@ -200,7 +197,7 @@ test('more STREAM rows than fit in one message move with a shard, and reach a re
   }
   await one.start();
   await untilActive([zero, one], 1);
-  await eventually(async () => assert.equal(await one.root().value('SELECT count(*) FROM a.drafts'), '80'), 60_000);
+  await eventually(async () => assert.equal(await one.root().value('SELECT count(*) FROM a.drafts'), '80'));
 
   for (let i = 0; i < 74; i++) {
     await through(one, ann).ok(`INSERT INTO a.own VALUES (${i}, repeat('x', 900000))`);
@@ -216,5 +213,5 @@ test('a rebalance that makes no progress is a problem', { list: 'qualify' }, asy
   await eventually(async () => {
     clock.set((hours += 0.2));
     assert.ok((await root.rows('SELECT problem FROM system.problems')).flat().includes('rebalance_stalled'));
-  }, 30_000);
+  });
 });

@@ -194,7 +194,7 @@ test('the stored response of a write to a SHARED table is erased with its user, 
   const insert = async (client: Client) => (await send(client, { sql: 'INSERT INTO a.common VALUES (40)' }, 'k')).error;
   assert.equal(await insert(await server.createUser('carol')), undefined);
   await root.ok("DROP USER 'carol' IMMEDIATELY");
-  await eventually(() => server.recreateUser('carol'), 60_000);
+  await eventually(() => server.recreateUser('carol'));
   assert.match(JSON.stringify(await insert(await server.login('carol'))), /23505/);
 
   await root.ok('DELETE FROM a.common WHERE id = 40');
@@ -204,5 +204,5 @@ test('the stored response of a write to a SHARED table is erased with its user, 
     await setTimeout(1200);
     clock.set(0); // a record that has not been deleted is valid again
     assert.match(JSON.stringify((await insert(root)) ?? 'replayed'), /23505/);
-  }, 30_000);
+  });
 });

@@ -77,7 +77,7 @@ test('subscriptions that depend on SHARED tables end and resume, and the others 
   links.separate(idsOf(0), idsOf(1));
   t.after(() => links.heal());
   await root.ok('INSERT INTO rooms VALUES (2)');
-  await eventually(() => assert.deepEqual(rooms(), [false, 1]), 30_000);
+  await eventually(() => assert.deepEqual(rooms(), [false, 1]));
   assert.ok(Date.now() - began < 8000, `${Date.now() - began} ms`);
   await becomes(
     () =>
@@ -101,7 +101,7 @@ test('subscriptions that depend on SHARED tables end and resume, and the others 
   await socket.find((m) => m.type === 'change' && m.subscription_id === 'own');
 
   links.heal();
-  await eventually(() => assert.deepEqual(rooms(), [true, 2]), 30_000);
+  await eventually(() => assert.deepEqual(rooms(), [true, 2]));
   assert.equal((await channels.subscribe(ann.token, 'rooms', 'later')).status, 'ok');
   await socket.close();
 });

@@ -107,10 +107,7 @@ test("a cluster does not delete another database's files in storage.local_url", 
   writeFileSync(foreign, 'x');
   await node.restart();
   // The count is NULL until the scan that deletes unreferenced files has ended.
-  await eventually(
-    async () => assert.equal(await node.root().value('SELECT files_missing FROM system.cluster'), '0'),
-    30_000,
-  );
+  await eventually(async () => assert.equal(await node.root().value('SELECT files_missing FROM system.cluster'), '0'));
   assert.ok(existsSync(foreign));
   await node.stop();
 });

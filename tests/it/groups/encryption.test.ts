@@ -21,7 +21,7 @@ const keys = (current: string, previous = '') => ({
   'encryption.master_key': current,
   'encryption.previous_master_key': previous,
 });
-const soon = <T>(check: () => Promise<T>) => eventually(check, 90_000);
+const soon = <T>(check: () => Promise<T>) => eventually(check);
 const move = (node: Server, user: string, group: number) =>
   soon(async () => node.root().ok(`CLUSTER MOVE SHARD ${await shardOf(node.root(), user)} TO GROUP ${group}`));
 

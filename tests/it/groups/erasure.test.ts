@@ -17,7 +17,7 @@ const far = makeTempDir();
 const clock = adjustableClock();
 let cluster: Sharded, zero: Server, one: Server, root: Client;
 
-const soon = <T>(check: () => Promise<T>) => eventually(check, 90_000);
+const soon = <T>(check: () => Promise<T>) => eventually(check);
 const move = (id: string, group: number) =>
   soon(async () => root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, id)} TO GROUP ${group}`));
 const find = (dir: string, word: string) =>

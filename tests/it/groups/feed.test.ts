@@ -16,7 +16,7 @@ import { Socket } from '../lib/ws.js';
 const SCHEMA = `CREATE NAMESPACE a; CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT);
   CREATE USER TABLE a.u (id INT PRIMARY KEY); INSERT INTO a.u VALUES (1)`;
 const contents = (node: Server) => node.root().rows('SELECT id, length(body), _seq FROM a.s ORDER BY id');
-const untilLogged = (node: Server, text: RegExp) => eventually(() => assert.match(node.log(), text), 60_000);
+const untilLogged = (node: Server, text: RegExp) => eventually(() => assert.match(node.log(), text));
 
 describe('groups of one node', { concurrency: false }, () => {
   let cluster: Sharded, first: Server, second: Server;
@@ -166,9 +166,9 @@ describe('groups of one node', { concurrency: false }, () => {
     await empty.stop();
     await eventually(async () => {
       assert.equal(await first.root().value('SELECT status FROM system.raft_groups WHERE group_id = 1'), 'offline');
-    }, 30_000);
+    });
     await second.start();
-    await eventually(async () => assert.equal(await second.root().value('SELECT n FROM a.s WHERE id = 60'), 7), 30_000);
+    await eventually(async () => assert.equal(await second.root().value('SELECT n FROM a.s WHERE id = 60'), 7));
   });
 
   test('a group with its own storage does not become active, and cannot change its number', async () => {
@@ -201,9 +201,9 @@ test('the feed continues after both leaders are killed', { list: 'test-long' }, 
     await (await findLeader(nodes)).kill();
   }
   const leader = await findLeader(writers);
-  await eventually(() => leader.root().ok("INSERT INTO a.s VALUES (2, 'after') ON CONFLICT DO NOTHING"), 30_000);
+  await eventually(() => leader.root().ok("INSERT INTO a.s VALUES (2, 'after') ON CONFLICT DO NOTHING"));
   for (const node of readers.filter((n) => n.alive())) {
-    assert.deepEqual(await eventually(() => contents(node), 30_000), await contents(leader));
+    assert.deepEqual(await eventually(() => contents(node)), await contents(leader));
   }
   await untilActive([leader], 1);
   await stopGroups(cluster);

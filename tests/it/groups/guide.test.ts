@@ -16,7 +16,7 @@ test('the examples of the scale-out guide add, fill and remove a group', async (
     if (heading === 'Add a group') {
       await addGroup(cluster);
     } else if (heading === 'Remove a group') {
-      await eventually(async () => assert.deepEqual(await shares(), [8, 0]), 60_000);
+      await eventually(async () => assert.deepEqual(await shares(), [8, 0]));
     }
     blocks.forEach((block) => runBlock(home, block));
   }

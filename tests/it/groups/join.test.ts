@@ -10,7 +10,7 @@ import { MockKafka } from '../lib/kafka.js';
 import { eventually } from '../lib/random.js';
 import { makeStorageDir, Server } from '../lib/server.js';
 
-const untilLogged = (node: Server, text: RegExp) => eventually(() => assert.match(node.log(), text), 60_000);
+const untilLogged = (node: Server, text: RegExp) => eventually(() => assert.match(node.log(), text));
 
 test('a former single server accepts a group once it has sharding and no incoming connectors', async (t) => {
   const kafka = await MockKafka.start();

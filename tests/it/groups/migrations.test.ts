@@ -87,7 +87,7 @@ describe('migrations in two groups', { concurrency: false }, () => {
     await root.all(`CREATE NAMESPACE app; CREATE DOMAIN app.amount AS INT;
       CREATE USER TABLE app.items (id SERIAL PRIMARY KEY, n app.amount); CREATE INDEX known ON app.items (n);
       CREATE USER TABLE pending (id INT PRIMARY KEY, n INT)`);
-    const pending = await eventually(() => begin(t, 'CREATE INDEX ON pending (n)'), 30_000);
+    const pending = await eventually(() => begin(t, 'CREATE INDEX ON pending (n)'));
     await whileCutOff(async () => {
       const statements = ['ALTER DOMAIN app.amount ADD CHECK (VALUE > 0)', 'DROP NAMESPACE app CASCADE'];
       const migrations = statements.map((sql) => root.fail5xx(`BEGIN; ${sql}; COMMIT`, UNAVAILABLE));

@@ -22,7 +22,7 @@ describe('shard moves', { concurrency: false }, () => {
   const untilState = (state: string) =>
     eventually(async () => {
       assert.equal(await root.value(`SELECT state FROM system.shards WHERE shard_id = ${shard}`), state);
-    }, 30_000);
+    });
   const restartSecond = async (fault: string) => {
     env.KALAMDB_FAULT = `${verifying().KALAMDB_FAULT},${fault}`;
     await second.restart();
@@ -101,7 +101,7 @@ describe('shard moves', { concurrency: false }, () => {
     await sleep(3000); // covers several sweeps
     assert.equal(stored().length, 1);
     wire.close();
-    await eventually(() => assert.deepEqual(stored(), []), 30_000);
+    await eventually(() => assert.deepEqual(stored(), []));
     await move(0);
   });
 
@@ -144,12 +144,12 @@ describe('shard moves', { concurrency: false }, () => {
   }, async () => {
     const lag = async () =>
       (await scrape(second.url, { authorization: `Bearer ${ann.token}` })).get('cluster_feed_lag_seconds');
-    await eventually(async () => assert.equal(await lag(), 0), 30_000);
+    await eventually(async () => assert.equal(await lag(), 0));
     await restartSecond('groups.feed:1+');
     await second.stop();
     await assert.rejects(move(1), /group 1 is offline/);
     await second.start();
-    await eventually(async () => assert.ok((await lag()) > 1), 30_000);
+    await eventually(async () => assert.ok((await lag()) > 1));
   });
 
   test('MOVE SHARD fails after three aborts, which leave no copy behind', { list: 'test-long' }, async () => {
@@ -194,7 +194,7 @@ describe('shard moves', { concurrency: false }, () => {
     const untilShards = (n: number) =>
       eventually(async () => {
         assert.equal(await root.value('SELECT shards FROM system.raft_groups WHERE group_id = 1'), n);
-      }, 60_000);
+      });
     await root.ok('CLUSTER DRAIN GROUP 0');
     await untilShards(8);
     await assert.rejects(move(0), /group 0 is draining/);
@@ -206,7 +206,7 @@ describe('shard moves', { concurrency: false }, () => {
   });
 
   test('a group that was removed while it was offline exits', { list: 'qualify' }, async () => {
-    await eventually(() => second.root().ok('CREATE NAMESPACE IF NOT EXISTS b'), 30_000); // waits for the feed
+    await eventually(() => second.root().ok('CREATE NAMESPACE IF NOT EXISTS b')); // waits for the feed
     await second.stop();
     await root.fail('CLUSTER REMOVE GROUP 1', undefined, /cannot copy the audit log of group 1/);
     await root.ok('CLUSTER REMOVE GROUP 1 FORCE');
@@ -241,7 +241,7 @@ test('cursors from an owner whose clock is ahead stay valid, unless it has purge
   await root.ok('DELETE FROM t WHERE id = 1');
   reference.set(2);
   clock.set(2 + 4 / 3600); // a group corrects a difference of 5 seconds or more
-  await eventually(async () => assert.ok(await resyncs(old)), 30_000);
+  await eventually(async () => assert.ok(await resyncs(old)));
   const recent = await insert(2);
   await root.ok(`${move} 0`);
   owner = root;
@@ -263,5 +263,5 @@ test('history expires in a group other than 0', { list: 'qualify' }, async (t) =
   await eventually(async () => {
     clock.set((hours += 0.02));
     assert.equal(await changes(), 0);
-  }, 60_000);
+  });
 });

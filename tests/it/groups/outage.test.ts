@@ -14,7 +14,7 @@ let cluster: Sharded, zero: Server, one: Server, ann: Client, bob: Client, backe
 const untilOffline = (node: Server, group: number) =>
   eventually(async () => {
     assert.equal(await node.root().value(`SELECT status FROM system.raft_groups WHERE group_id = ${group}`), 'offline');
-  }, 30_000);
+  });
 
 before(async () => {
   cluster = await startGroups([1, 1], { 'cluster.max_isolation_seconds': 5 });
@@ -37,7 +37,7 @@ after(() => stopGroups(cluster));
 
 test('without group 0, functions work on private tables, and service accounts expire', async () => {
   const wire = await Wire.connect(one, { user: 'ann', password: PASSWORD });
-  const service = await eventually(() => Wire.connect(one, { user: 'backend', password: PASSWORD }), 30_000);
+  const service = await eventually(() => Wire.connect(one, { user: 'backend', password: PASSWORD }));
   await zero.kill();
   assert.equal(await ann.value("SELECT ask('own')"), 'own');
   await ann.fail5xx("SELECT ask('shared')", /cannot get the current rows of SHARED tables/);
@@ -48,13 +48,13 @@ test('without group 0, functions work on private tables, and service accounts ex
   await assert.rejects(wire.rows("SELECT ask('shared')"), /cannot get the current rows of SHARED tables/);
   wire.close();
 
-  await eventually(() => backend.fail5xx('SELECT 1', /lost contact with group 0/), 30_000);
+  await eventually(() => backend.fail5xx('SELECT 1', /lost contact with group 0/));
   await assert.rejects(service.rows('SELECT 1'));
   assert.deepEqual(await ann.rows('SELECT body FROM questions'), [['own']]);
   await one.root().ok('SELECT 1');
 
   await zero.start();
-  await eventually(() => backend.ok('SELECT 1'), 30_000);
+  await eventually(() => backend.ok('SELECT 1'));
 });
 
 test('a group that lacks recent SHARED rows does not replace them with older ones', async (t) => {
@@ -86,7 +86,7 @@ test('a group that lacks recent SHARED rows does not replace them with older one
       (rows as Row[] | undefined)?.map(({ name }) => name),
       ['missed'],
     );
-  }, 30_000);
+  });
   await zero.root().ok('DELETE FROM models WHERE TRUE');
 });
 
@@ -140,6 +140,6 @@ test('a joining server asks the client to retry with a valid token, and rejects 
   t.after(() => joining.kill());
   const statusOf = async (token: string) =>
     (await through(joining, bob).post('/v1/api/sql', { sql: 'SELECT 1' }, { authorization: `Bearer ${token}` })).status;
-  await eventually(async () => assert.equal(await statusOf(`${bob.token}x`), 401), 30_000);
+  await eventually(async () => assert.equal(await statusOf(`${bob.token}x`), 401));
   assert.equal(await statusOf(bob.token), 503);
 });

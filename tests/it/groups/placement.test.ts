@@ -57,10 +57,7 @@ describe('placement is invisible', { concurrency: false }, () => {
     }
   }
   const untilWaiting = (node: Server) =>
-    eventually(
-      async () => assert.notEqual(await node.root().value('SELECT count(*) FROM system.lock_waits'), '0'),
-      60_000,
-    );
+    eventually(async () => assert.notEqual(await node.root().value('SELECT count(*) FROM system.lock_waits'), '0'));
 
   test('savepoints, notifications and messages follow a transaction to its group', async (t) => {
     await root.all('CREATE NAMESPACE app; CREATE TOPIC app.events');
@@ -137,10 +134,10 @@ describe('placement is invisible', { concurrency: false }, () => {
       await committed.ok('COMMIT', { 'idempotency-key': committed.id });
       await undone.ok('ROLLBACK');
       await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${id % 2}`);
-      await eventually(() => committed.ok('COMMIT', { 'idempotency-key': committed.id }), 30_000);
+      await eventually(() => committed.ok('COMMIT', { 'idempotency-key': committed.id }));
       await eventually(async () => {
         assert.equal((await undone.send('COMMIT', { 'idempotency-key': undone.id })).error?.sqlstate, '25P01');
-      }, 30_000);
+      });
     }
     assert.deepEqual(await user.rows('SELECT id FROM orders ORDER BY id'), [[1], [2]]);
   });
@@ -292,7 +289,7 @@ describe('placement is invisible', { concurrency: false }, () => {
     const search = async () =>
       (await one.root().rows("EXPLAIN ANALYZE SELECT id FROM texts WHERE body @@ 'word77'")).flat().join('\n');
     assert.match(await search(), /^Rows read: 600$/m);
-    await eventually(async () => assert.match(await search(), /^Rows read: 1$/m), 60_000);
+    await eventually(async () => assert.match(await search(), /^Rows read: 1$/m));
   });
 
   test('without group 0, its locks expire, and a write that a policy has allowed cannot commit', {

@@ -83,7 +83,7 @@ async function crashAt(t: TestContext, points: (keyof typeof POINTS)[]): Promise
   await addGroup(cluster, 1, { env: envs[2] });
   const root = cluster.groups[0][0].root();
   const shard = await shardOf(root, 'user0');
-  const move = (group: number) => eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`), 90_000);
+  const move = (group: number) => eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`));
 
   for (const point of points) {
     const [victim] = cluster.groups[POINTS[point]];

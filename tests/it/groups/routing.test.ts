@@ -170,7 +170,7 @@ describe('routing between groups', { concurrency: false }, () => {
       await (await streams.follow('log')).cancel();
       const reader = await streams.follow('log');
       await streams.append('log', 'b');
-      await eventually(() => assert.equal(reader.text, 'ab'), 30_000);
+      await eventually(() => assert.equal(reader.text, 'ab'));
       await streams.append('log', 'c'.repeat(100_000), CLOSE);
       await reader.ended;
       assert.deepEqual([reader.text.length, reader.closed], [100_002, true]);
@@ -192,7 +192,7 @@ describe('routing between groups', { concurrency: false }, () => {
       await user.ok('INSERT INTO a.u (id, body) VALUES (50, $1)', [body]);
       await socket.find((m) => m.type === 'change' && JSON.stringify(m).includes(body));
       socket.send({ type: 'authenticate', method: 'jwt', token: 'wrong' });
-      await eventually(() => assert.deepEqual(socket.closed, { code: 1008, reason: 'Authentication failed' }), 30_000);
+      await eventually(() => assert.deepEqual(socket.closed, { code: 1008, reason: 'Authentication failed' }));
     }
     for (const [path, expected] of [
       ['/v1/ws', 'WRONG_GROUP'],
@@ -341,7 +341,7 @@ describe('routing between groups', { concurrency: false }, () => {
       const { pathname } = new URL((await ann.objects('SHOW EXPORT'))[0].download_url as string, ann.url);
       const zip = await fetch(ann.url + pathname, { headers: { authorization: `Bearer ${ann.token}` } });
       assert.match(await zip.text(), /^PK/);
-    }, 30_000);
+    });
     for (const table of ['jobs', 'exports']) {
       assert.notEqual(await zero.root().value(`SELECT count(*) FROM system.${table}`), '0');
     }

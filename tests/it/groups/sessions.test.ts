@@ -95,7 +95,7 @@ describe('a session in another group', { concurrency: false }, () => {
   test('SHOW MANIFEST bypasses policies for a service account', async () => {
     await root.ok('STORAGE FLUSH TABLE default.hidden');
     const tables = async (client: Client) => (await client.objects('SHOW MANIFEST')).map((row) => row.table_name);
-    await eventually(async () => assert.deepEqual(await tables(root), ['hidden']), 60_000);
+    await eventually(async () => assert.deepEqual(await tables(root), ['hidden']));
     assert.deepEqual(await tables(ann), ['hidden']);
   });
 

@@ -66,7 +66,7 @@ test('every node has the current rows of a shared STREAM table', async () => {
   await findLeader(cluster.groups[1]);
   await write('new leader');
   await zero.restart();
-  await eventually(async () => assert.deepEqual(await ann.rows('SELECT id FROM a.typing'), []), 30_000);
+  await eventually(async () => assert.deepEqual(await ann.rows('SELECT id FROM a.typing'), []));
   root = zero.root();
   await write('restarted');
   await Promise.all(sockets.map((socket) => socket.close()));
@@ -140,7 +140,7 @@ test('sync reports stale SHARED tables while group 0 is unavailable', async () =
     shared.messages.length = 0; // A ping relies on an earlier contact with group 0 for only a second.
     await sync(shared, 0);
     assert.equal(shared.messages.filter((m) => m.type === 'error').length, 1);
-  }, 30_000);
+  });
   await Promise.all([shared.close(), own.close()]);
 });
 
@@ -159,7 +159,7 @@ test('while group 0 is unavailable, a write reads no stale rows, and a partial b
 test('CREATE STORAGE requires every group to see the location', async () => {
   const create = (id: string, path: string) => `CREATE STORAGE ${id} TYPE filesystem BASE_DIRECTORY '${path}'`;
   await zero.start();
-  await eventually(() => zero.root().ok(create('common', makeStorageDir())), 30_000);
+  await eventually(() => zero.root().ok(create('common', makeStorageDir())));
   // This path is a different directory for each server.
   await zero.root().fail(create('private', '/proc/self/cwd/private'), undefined, /group 1 cannot read a file/);
   assert.match(await zero.root().message('CLUSTER UPGRADE'), /already uses format/);
@@ -169,7 +169,7 @@ test('a group with a wrong clock uses the time of group 0', async () => {
   const clock = adjustableClock();
   const [node] = await addGroup(cluster, 1, { env: clock.env });
   clock.set(-24);
-  await eventually(() => assert.match(node.log(), /uses the time of group 0/), 30_000);
+  await eventually(() => assert.match(node.log(), /uses the time of group 0/));
   const seconds = Number(await node.root().value('SELECT extract(epoch FROM now())'));
   assert.ok(Math.abs(seconds - Date.now() / 1000) < 600, `${seconds}`);
 });

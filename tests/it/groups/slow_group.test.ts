@@ -47,11 +47,11 @@ describe('a slow group', { concurrency: false }, () => {
   const blockDisk = () => writeFileSync(blocker, '');
   const unblockDisk = () => rmSync(blocker, { force: true });
   /** Waits until group 1 has all global data. */
-  const catchUp = () => eventually(() => one.root().ok('SELECT count(*) FROM news'), 30_000);
+  const catchUp = () => eventually(() => one.root().ok('SELECT count(*) FROM news'));
   const problems = async (node: Server) =>
     (await node.root().rows("SELECT concat_ws(': ', problem, subject) FROM system.problems")).flat();
   const untilProblem = (node: Server, problem: string, exists = true) =>
-    eventually(async () => assert.equal((await problems(node)).includes(problem), exists, problem), 30_000);
+    eventually(async () => assert.equal((await problems(node)).includes(problem), exists, problem));
   const untilWaiting = (node: Server) =>
     eventually(async () => assert.notEqual(await node.root().value('SELECT count(*) FROM system.lock_waits'), '0'));
 
@@ -213,7 +213,7 @@ describe('a slow group', { concurrency: false }, () => {
       await untilProblem(zero, `${problem}: group 1`, false);
       for (const user of [ann, bob]) {
         const insert = `INSERT INTO ${table} (id, n) VALUES (-1, 10) RETURNING *`;
-        const [row] = await eventually(() => user.objects(insert), 30_000);
+        const [row] = await eventually(() => user.objects(insert));
         assert.deepEqual(Object.keys(row), ['id', 'n', 'kept', '_seq', '_deleted']);
         await user.fail(`INSERT INTO ${table} (n) VALUES (0)`, undefined, /check constraint/);
       }
@@ -232,12 +232,12 @@ describe('a slow group', { concurrency: false }, () => {
         one.arm(faults);
         await one.kill();
         await one.start();
-        await eventually(() => root.all('BEGIN; ALTER TABLE probe ALTER id SET NOT NULL; ROLLBACK'), 30_000);
+        await eventually(() => root.all('BEGIN; ALTER TABLE probe ALTER id SET NOT NULL; ROLLBACK'));
       };
       await root.ok('CREATE USER TABLE IF NOT EXISTS probe (id INT)');
       // The cleanup after an earlier failed migration runs a task too, and would reach the fault point first.
       const unfinished = 'SELECT job_type FROM system.jobs WHERE finished_at IS NULL';
-      await eventually(async () => assert.deepEqual(await root.rows(unfinished), []), 60_000);
+      await eventually(async () => assert.deepEqual(await root.rows(unfinished), []));
       await sleep(1000); // the removal of that task follows, and is a feed entry
       await catchUp();
       await restartWith(fault);
@@ -259,10 +259,7 @@ describe('a slow group', { concurrency: false }, () => {
       await bob.ok(violations[0]);
       for (const user of [ann, bob]) {
         for (const sql of violations) {
-          await eventually<unknown>(
-            () => (error ? user.ok(sql) : user.fail(sql, undefined, /violates|duplicate/i)),
-            30_000,
-          );
+          await eventually<unknown>(() => (error ? user.ok(sql) : user.fail(sql, undefined, /violates|duplicate/i)));
         }
       }
     });

@@ -31,7 +31,7 @@ const CONFIG = {
 const SCHEMA = `CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, v TEXT, f FILE) WITH (HISTORY = '1 day');
   CREATE TOPIC a.log; ALTER TOPIC a.log ADD SOURCE a.t ON INSERT WITH (payload = 'full')`;
 
-const soon = <T>(check: () => Promise<T>) => eventually(check, 90_000);
+const soon = <T>(check: () => Promise<T>) => eventually(check);
 const until = (root: Client, sql: string, rows: unknown[][]) =>
   soon(async () => assert.deepEqual(await root.rows(sql), rows));
 const untilArrived = (root: Client) => until(root, 'SELECT sum(pending_shards) = 0 FROM system.placements', [[true]]);

@@ -38,7 +38,7 @@ describe('tasks across groups', { concurrency: false }, () => {
         String(await root.rows('SELECT status, message FROM system.jobs WHERE job_id = $1', [id])),
         expected,
       );
-    }, 30_000);
+    });
   const countFiles = () =>
     readdirSync(String(cluster.config['storage.local_url']), { recursive: true }).filter((name) =>
       String(name).endsWith('.parquet'),
@@ -66,14 +66,11 @@ describe('tasks across groups', { concurrency: false }, () => {
     const sql = `EXECUTE AS ALL USERS (INSERT INTO a.resumed (id, n)
       SELECT 10 + (random() * 1e9)::int, 2 WHERE current_user <> 'root')`;
     const sent = root.sql(sql).catch(() => undefined);
-    await eventually(async () => assert.equal(await bob.value('SELECT max(n) FROM a.resumed'), 2), 30_000);
+    await eventually(async () => assert.equal(await bob.value('SELECT max(n) FROM a.resumed'), 2));
     await zero.kill();
     await Promise.all([sent, zero.restart(), one.restart()]);
     const job = "SELECT status, message, exception_trace FROM system.jobs WHERE parameters::text LIKE '%a.resumed%'";
-    await eventually(
-      async () => assert.deepEqual(await root.rows(job), [['completed', 'Wrote 2 row(s)', null]]),
-      30_000,
-    );
+    await eventually(async () => assert.deepEqual(await root.rows(job), [['completed', 'Wrote 2 row(s)', null]]));
     assert.deepEqual(await root.rows('EXECUTE AS ALL USERS (SELECT n FROM a.resumed WHERE id >= 10)'), [[2], [2]]);
   });
 
@@ -114,7 +111,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     await untilJob(await startJob('STORAGE COMPACT TABLE a.cold'), /^completed.*in group 1/);
     assert.equal(await ann.value('SELECT count(*) FROM a.cold'), '3');
     await root.ok('DROP TABLE a.cold');
-    await eventually(() => assert.equal(countFiles(), 0), 30_000);
+    await eventually(() => assert.equal(countFiles(), 0));
   });
 
   test('an index covers the rows of every group', async () => {
@@ -182,7 +179,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.equal(await ann.value('SELECT min(c) FROM a.late'), 7);
     await root.ok('ALTER TABLE a.late DISMISS BACKFILL');
     await root.ok('DROP TABLE a.late');
-    await eventually(() => assert.equal(countFiles(), 0), 30_000);
+    await eventually(() => assert.equal(countFiles(), 0));
   });
 
   test('a transaction indexes the table that it creates', async () => {
@@ -211,7 +208,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     }
     await closed.close();
     const cleanups = "SELECT status FROM system.jobs WHERE parameters LIKE '%scratch%'";
-    await eventually(async () => assert.deepEqual(await root.rows(cleanups), [['completed']]), 30_000);
+    await eventually(async () => assert.deepEqual(await root.rows(cleanups), [['completed']]));
     assert.deepEqual(await kept.rows('SELECT id FROM scratch'), [['1']]);
   });
 
@@ -227,7 +224,7 @@ describe('tasks across groups', { concurrency: false }, () => {
       ann.fail(`BEGIN; ${violation}; DELETE FROM a.late WHERE id = 9; COMMIT`, undefined, /is violated/),
     );
     await one.restart();
-    await eventually(() => ann.fail(violation, undefined, /is violated/), 30_000);
+    await eventually(() => ann.fail(violation, undefined, /is violated/));
     await ann.fail(`BEGIN; SAVEPOINT s; ${violation}; COMMIT`, undefined, /is violated/);
     two.arm('');
     await two.kill();

@@ -92,7 +92,7 @@ describe('one server', () => {
       NACK a.jobs GROUP 'j' PARTITION ${own} OFFSET 1; CONSUME FROM a.jobs GROUP 'j'`);
     assert.equal(await lag('j'), 0);
     assert.deepEqual(await consume(root, 'a.dead'), [`${own}:0`]);
-    await eventually(async () => assert.deepEqual(await consume(root, 'a.large'), [`${own}:0`]), 30_000);
+    await eventually(async () => assert.deepEqual(await consume(root, 'a.large'), [`${own}:0`]));
     assert.deepEqual(await consume(root, `a.t PARTITION ${own}`), [`${own}:0`, `${own}:1`]);
   });
 
@@ -107,7 +107,7 @@ describe('one server', () => {
         await root.value("SELECT sum(bytes) FROM system.topic_partitions WHERE topic_id = 'a.small'"),
       );
       assert.ok(bytes > 1800 && bytes <= 2000, `${bytes}`);
-    }, 30_000);
+    });
     assert.equal((await consume(root, `a.small PARTITION ${await partitionOf(root, 'alice')}`)).length, 10);
     await root.fail("CONSUME FROM a.small GROUP 'g' PARTITION 0", 'INVALID_INPUT', /partitions from 1024 on/);
   });
@@ -157,7 +157,7 @@ test('consumers use the partitions of all groups through any node', async (t) =>
     socket.send({ type: 'ack', id: 'w', ...messages[1] });
     await socket.find((m) => m.type === 'ack_done');
     await socket.close();
-    await eventually(async () => assert.deepEqual(await consume(client, "a.t GROUP 'g'"), [both[0]]), 30_000);
+    await eventually(async () => assert.deepEqual(await consume(client, "a.t GROUP 'g'"), [both[0]]));
     const handle = `BEGIN; ACK a.t GROUP 'g' OFFSET ${i}; INSERT INTO a.effects VALUES (1); COMMIT`;
     await client.all(handle);
     await client.fail(handle, undefined, /acknowledged already/);
@@ -209,7 +209,7 @@ test('consumers use the partitions of all groups through any node', async (t) =>
   await cluster.groups[1][0].kill();
   await eventually(async () => {
     assert.equal(await first.value('SELECT status FROM system.raft_groups WHERE group_id = 1'), 'offline');
-  }, 60_000);
+  });
   await first.ok("PUBLISH TO a.t VALUE 'x'");
   assert.deepEqual(await consume(first, "a.t GROUP 'g'"), ['0:0']);
   const error = await first.fail("ACK a.t GROUP 'g' PARTITION 0 UPTO OFFSET 1000", undefined, /did not reach every/);
@@ -245,7 +245,7 @@ test('each message takes effect once while its partition moves back and forth', 
   const move = async () => {
     for (const group of [1, 0, 1, 0]) {
       const target = written + 20;
-      await eventually(() => assert.ok(written >= target), 60_000);
+      await eventually(() => assert.ok(written >= target));
       await first.ok(`CLUSTER MOVE SHARD ${own - 1024} TO GROUP ${group}`);
     }
   };
@@ -260,5 +260,5 @@ test('each message takes effect once while its partition moves back and forth', 
     await handle();
     const ids = await first.rows('SELECT id FROM a.effects UNION ALL SELECT id FROM a.seen ORDER BY 1');
     assert.deepEqual(ids.flat(), [...Array(written).keys()]);
-  }, 60_000);
+  });
 });

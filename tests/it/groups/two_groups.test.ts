@@ -40,7 +40,7 @@ describe('two groups', { concurrency: false }, () => {
   const untilReady = async () => {
     await untilActive([zero], 1);
     await untilActive([one], 0);
-    await eventually(() => ann.ok('SELECT id FROM a.s'), 30_000);
+    await eventually(() => ann.ok('SELECT id FROM a.s'));
   };
   before(async () => {
     cluster = await startGroups([1, 1], { 'cluster.replication_timeout_ms': 3000 }, { env: zeroEnv });
@@ -178,10 +178,10 @@ describe('two groups', { concurrency: false }, () => {
     assert.equal(await metric(forwarded), earlier + 1);
     const socket = await Socket.open(through(zero, ann));
     const wire = await Wire.connect(zero, { user: 'ann', password: PASSWORD });
-    await eventually(async () => assert.equal(await metric('piped_connections'), 2), 30_000);
+    await eventually(async () => assert.equal(await metric('piped_connections'), 2));
     await socket.close();
     wire.close();
-    await eventually(async () => assert.equal(await metric('piped_connections'), 0), 30_000);
+    await eventually(async () => assert.equal(await metric('piped_connections'), 0));
   });
 
   test('a file can be copied from a SHARED table to another group, but not back', async () => {
@@ -238,7 +238,7 @@ describe('two groups', { concurrency: false }, () => {
       const start = performance.now();
       assert.equal((await one.root().rows("CONSUME FROM a.t GROUP 'g' LIMIT 100")).length, 1);
       assert.ok(performance.now() - start < 2000, 'the poll must not wait for group 0');
-    }, 30_000);
+    });
     await zero.start();
     await untilReady();
   });
@@ -276,7 +276,7 @@ describe('two groups', { concurrency: false }, () => {
       }
     }
     const [, format] = /upgraded from format \d+ to (\d+)/.exec(await one.root().message('CLUSTER UPGRADE'))!;
-    await eventually(() => assert.ok(one.log().includes(`now uses format ${format}`)), 30_000);
+    await eventually(() => assert.ok(one.log().includes(`now uses format ${format}`)));
     await ann.all('INSERT INTO a.s (id) VALUES (300); INSERT INTO a.u (id) SELECT id FROM a.s WHERE id = 300');
     assert.equal(await ann.value('SELECT id FROM a.u WHERE id = 300'), 300);
   });
@@ -327,7 +327,7 @@ describe('two groups', { concurrency: false }, () => {
     const entries = () =>
       zero.root().rows("SELECT * FROM system.audit_log WHERE action = 'EXECUTE_AS_USER' AND details ILIKE '%select%'");
     await one.root().ok("EXECUTE AS USER 'ann' (SELECT id FROM a.u)");
-    await eventually(async () => assert.equal((await entries()).length, 1), 30_000);
+    await eventually(async () => assert.equal((await entries()).length, 1));
     const earlier = await entries();
     await zero.root().all(`CLUSTER MOVE SHARD ${shard} TO GROUP 0; CLUSTER REMOVE GROUP 1`);
     assert.deepEqual(await entries(), earlier);

@@ -40,7 +40,7 @@ test('rows that an erasure reaches through foreign keys lose their history', asy
   const before = await changes();
 
   await root.ok("DROP USER 'ann' IMMEDIATELY");
-  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 60_000);
+  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
   assert.deepEqual(await changes(), before);
   const seen: unknown[] = [];
   for (const [id, timestamp] of before) {

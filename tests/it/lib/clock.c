@@ -1,8 +1,10 @@
-/* A library that clock.ts preloads to shift a running server's wall clock. The offset from the real time, in seconds,
- * is the first 64-bit integer of the memory-mapped file that KL_CLOCK names. */
+/* A library that clock.ts preloads to shift the system clocks of a running server. The offsets are in the memory-mapped
+ * file that KL_CLOCK names. */
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <fcntl.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -11,23 +13,42 @@
 #include <time.h>
 #include <unistd.h>
 
-static const volatile int64_t *offset;
+#define SECOND_NS INT64_C(1000000000)
 
-__attribute__((constructor)) static void open_offset(void) {
+static const volatile struct {
+    int64_t wall_s;     /* offset of the wall clock alone */
+    int64_t skipped_ns; /* applied by tests/servers/skip_time.c */
+    int64_t jumped_ns;  /* offset of the wall clock and the monotonic clock */
+} * offsets;
+
+__attribute__((constructor)) static void open_offsets(void) {
     const char *path = getenv("KL_CLOCK");
     int fd = path != NULL ? open(path, O_RDONLY | O_CLOEXEC) : -1;
-    void *at = fd >= 0 ? mmap(NULL, sizeof(*offset), PROT_READ, MAP_SHARED, fd, 0) : MAP_FAILED;
-    offset = at != MAP_FAILED ? at : NULL;
+    void *at = fd >= 0 ? mmap(NULL, sizeof(*offsets), PROT_READ, MAP_SHARED, fd, 0) : MAP_FAILED;
+    offsets = at != MAP_FAILED ? at : NULL;
     if (fd >= 0) {
         close(fd);
     }
 }
 
+static int64_t offset_ns(clockid_t id) {
+    if (offsets == NULL) {
+        return 0;
+    }
+    if (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE) {
+        return offsets->wall_s * SECOND_NS + offsets->jumped_ns;
+    }
+    return id == CLOCK_MONOTONIC || id == CLOCK_MONOTONIC_COARSE ? offsets->jumped_ns : 0;
+}
+
+static struct timespec shifted(const struct timespec *t, int64_t ns) {
+    __int128 sum = (__int128)t->tv_sec * SECOND_NS + t->tv_nsec + ns;
+    return sum < 0 ? (struct timespec){0} : (struct timespec){sum / SECOND_NS, sum % SECOND_NS};
+}
+
 int clock_gettime(clockid_t id, struct timespec *ret) {
     int rc = (int)syscall(SYS_clock_gettime, id, ret);
-    if (offset != NULL && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) {
-        ret->tv_sec += *offset;
-    }
+    *ret = shifted(ret, offset_ns(id));
     return rc;
 }
 
@@ -48,16 +69,27 @@ int gettimeofday(struct timeval *restrict ret, void *restrict zone) {
     return 0;
 }
 
-/* The kernel compares a deadline with the real time, so a thread whose clock is behind would spin instead of waiting. A
- * deadline of the monotonic clock is recognized by its size. */
+/* The kernel compares a deadline with the real time, so the functions that wait subtract the offset. */
+
+int pthread_cond_clockwait(
+    pthread_cond_t *restrict c, pthread_mutex_t *restrict m, clockid_t id, const struct timespec *restrict at) {
+    __typeof__(pthread_cond_clockwait) *next = dlsym(RTLD_NEXT, "pthread_cond_clockwait");
+    struct timespec real = shifted(at, -offset_ns(id));
+    return next(c, m, id, &real);
+}
+
+/* A deadline of the monotonic clock is recognized by its size. */
 int pthread_cond_timedwait(
     pthread_cond_t *restrict c, pthread_mutex_t *restrict m, const struct timespec *restrict at) {
-    struct timespec real = *at;
-    if (at->tv_sec < 1000000000) {
-        return pthread_cond_clockwait(c, m, CLOCK_MONOTONIC, at);
-    }
-    if (offset != NULL && *offset < 0) {
-        real.tv_sec -= *offset;
-    }
-    return pthread_cond_clockwait(c, m, CLOCK_REALTIME, &real);
+    return pthread_cond_clockwait(c, m, at->tv_sec < 1000000000 ? CLOCK_MONOTONIC : CLOCK_REALTIME, at);
+}
+
+int sem_clockwait(sem_t *restrict s, clockid_t id, const struct timespec *restrict at) {
+    __typeof__(sem_clockwait) *next = dlsym(RTLD_NEXT, "sem_clockwait");
+    struct timespec real = shifted(at, -offset_ns(id));
+    return next(s, id, &real);
+}
+
+int sem_timedwait(sem_t *restrict s, const struct timespec *restrict at) {
+    return sem_clockwait(s, CLOCK_REALTIME, at);
 }

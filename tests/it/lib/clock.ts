@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { preload } from './preload.js';
 import { eventually } from './random.js';
 import { makeTempDir, type Server } from './server.js';
-import { runningNodes, type Servers, settle, settles } from './settle.js';
+import { runningNodes, type Servers, settle } from './settle.js';
 
 export interface Duration {
   days?: number;
@@ -25,19 +25,32 @@ export interface Clock {
    * became due has then run once. Stopped nodes have the new time when they start.
    */
   advance(duration: Duration, servers: Servers): Promise<void>;
+  /**
+   * Advances all clocks at once, including that of the failure detectors and connection timeouts, as if the machine had
+   * been suspended. It waits for nothing, so requests in progress can exceed their deadlines.
+   */
+  jump(duration: Duration): void;
   /** Sets the offset of the wall clock alone, in hours. It adds to the time that advance() has skipped. */
   set(hours: number): void;
   /** Raises that offset to `hours`, and waits until the server uses it. In the jobs `moving/`, that takes a second. */
   advanceTo(hours: number, server: Server): Promise<void>;
 }
 
+const toNs = (ms: number): bigint => BigInt(ms) * 1_000_000n;
+
+function toMs({ days = 0, hours = 0, minutes = 0, seconds = 0 }: Duration): number {
+  const ms = Math.round((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000);
+  assert.ok(ms >= 0, 'only set() can move the time backward');
+  return ms;
+}
+
 /** Compiles clock.c and returns a clock that initially has the real time. */
 export function adjustableClock(): Clock {
   const file = join(makeTempDir(), 'offsets');
-  let [offsetS, skippedMs] = [0, 0];
+  let [offsetS, skippedMs, jumpedMs] = [0, 0, 0];
   const publish = (flag: string) =>
-    writeFileSync(file, BigInt64Array.of(BigInt(offsetS), BigInt(skippedMs) * 1_000_000n), { flag });
-  const now = () => Date.now() + offsetS * 1000 + skippedMs;
+    writeFileSync(file, BigInt64Array.of(BigInt(offsetS), toNs(skippedMs), toNs(jumpedMs)), { flag });
+  const now = () => Date.now() + offsetS * 1000 + skippedMs + jumpedMs;
 
   const set = (hours: number) => {
     offsetS = Math.round(hours * 3600);
@@ -50,15 +63,17 @@ export function adjustableClock(): Clock {
       await eventually(async () => assert.ok(await node.root().value(`SELECT now() > to_timestamp(${seconds})`)));
     }
   };
-  const advance = async ({ days = 0, hours = 0, minutes = 0, seconds = 0 }: Duration, servers: Servers) => {
-    const ms = Math.round((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000);
-    assert.ok(ms >= 0, 'only set() can move the time backward');
+  const jump = (duration: Duration) => {
+    jumpedMs += toMs(duration);
+    publish('r+');
+  };
+  const advance = async (duration: Duration, servers: Servers) => {
     await settle(servers); // Work in progress would exceed its deadline.
-    skippedMs += ms;
+    skippedMs += toMs(duration);
     publish('r+');
     await Promise.all(runningNodes(servers).map((node) => node.renewLogins(now())));
     await settle(servers);
   };
   publish('w');
-  return { env: { ...preload('clock.c'), ...settles, KL_CLOCK: file }, now, advance, set, advanceTo };
+  return { env: { ...preload('clock.c'), KL_CLOCK: file }, now, advance, jump, set, advanceTo };
 }

@@ -67,7 +67,7 @@ export async function findLeader(nodes: Server[]): Promise<Server> {
       }
     }
     throw new Error('the cluster has no leader');
-  }, 30_000);
+  });
 }
 
 /**
@@ -79,7 +79,7 @@ export async function makeLeader(node: Server, observer = node): Promise<void> {
     const [[id]] = (await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self')) as [[string]];
     await node.root().rows(`CLUSTER TRANSFER LEADER ${id}`);
     assert.deepEqual(await observer.root().rows('SELECT node_id FROM system.cluster WHERE is_leader'), [[id]]);
-  }, 30_000);
+  });
 }
 
 /**
@@ -132,7 +132,7 @@ export async function untilHealthy(nodes: Server[]): Promise<void> {
       if (Number(active) !== nodes.length || !ready.ok) {
         throw new Error(`${node.url} reports ${active} active nodes, and its readiness check returns ${body}`);
       }
-    }, 120_000);
+    });
   }
 }
 

@@ -18,7 +18,7 @@ export const awaitRuns = (client: Client, job: number, status: string, count = 1
     const matching = runs.filter(([other]) => other === status);
     assert.ok(matching.length >= count, JSON.stringify(runs));
     return String(matching[0][1]);
-  }, 60_000);
+  });
 
 export const problemsOf = (client: Client, name: string) =>
   client.rows("SELECT message FROM system.problems WHERE problem = 'cron_failed' AND subject = $1", [name]);

@@ -36,7 +36,7 @@ export class Deployment {
       const query = 'SELECT node_id FROM system.cluster WHERE is_leader';
       const leaders = await Promise.all(this.nodes.map((node) => node.root().value(query)));
       assert.equal(new Set(leaders).size, 1, `the nodes report the leaders ${leaders}`);
-    }, 30_000);
+    });
     this.leader = await findLeader(this.nodes);
   }
 

@@ -43,7 +43,7 @@ export async function outstandingAfterErasure(root: Client, user: string): Promi
     );
     assert.ok(doneAt, `the erasure is not done, and waits for ${outstanding}`);
     return outstanding;
-  }, 90_000);
+  });
 }
 
 /** Returns the deleted, changed and kept rows of each table that EXPLAIN DROP USER can count. */

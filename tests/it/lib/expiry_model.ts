@@ -223,11 +223,11 @@ export class ExpiryModel {
     const sql = 'SELECT shard_id, group_id FROM system.users JOIN system.shards USING (shard_id) WHERE user_id = $1';
     const [[shard, group]] = await root.rows(sql, [this.random.pick(USERS)]);
     const target = (Number(group) + 1) % this.db.groups.length;
-    await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${target}`), 30_000);
+    await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${target}`));
     await eventually(async () => {
       const placement = `SELECT group_id, state FROM system.shards WHERE shard_id = ${shard}`;
       assert.deepEqual(await root.rows(placement), [[target, 'active']]);
-    }, 30_000);
+    });
   }
 
   // ---- time and failures ----

@@ -91,7 +91,7 @@ export class Raw {
   static async request(port: number, request: string, more: Buffer = Buffer.alloc(0)): Promise<Raw> {
     const raw = Raw.connect(port);
     raw.write(Buffer.concat([Buffer.from(request, 'latin1'), more]));
-    await eventually(() => assert.ok(raw.head !== '' || raw.ended, 'no response to the handshake'), 5000);
+    await eventually(() => assert.ok(raw.head !== '' || raw.ended, 'no response to the handshake'));
     return raw;
   }
   static async open(port: number, headers: Headers = {}, path = '/v1/ws'): Promise<Raw> {
@@ -195,7 +195,7 @@ export class Raw {
     const { code, reason } = await this.closeFrame(ms);
     assert.ok(codes.includes(code), `close code ${code} (${reason}), expected ${codes}`);
     this.send(op.close, closePayload(code));
-    await eventually(() => assert.ok(this.ended, 'the connection is still open'), 5000);
+    await eventually(() => assert.ok(this.ended, 'the connection is still open'));
     return reason;
   }
   // Sends a ping and waits for its pong. This shows that the server has processed all earlier frames and that the
@@ -203,13 +203,11 @@ export class Raw {
   async ping(): Promise<void> {
     const mark = randomBytes(8).toString('hex');
     this.send(op.ping, mark);
-    await eventually(
-      () =>
-        assert.ok(
-          this.frames.some((f) => f.op === op.pong && f.payload.toString() === mark),
-          'no pong',
-        ),
-      5000,
+    await eventually(() =>
+      assert.ok(
+        this.frames.some((f) => f.op === op.pong && f.payload.toString() === mark),
+        'no pong',
+      ),
     );
   }
   end(): void {

@@ -51,7 +51,7 @@ export async function untilActive(nodes: Server[], group: number): Promise<void>
     await eventually(async () => {
       const rows = await node.root().rows(`SELECT status FROM system.raft_groups WHERE group_id = ${group}`);
       assert.deepEqual(rows, [['active']], node.log());
-    }, 60_000);
+    });
   }
 }
 
@@ -77,7 +77,7 @@ export async function startGroups(
     config: { 'auth.jwt_secret': SECRET, 'storage.local_url': makeStorageDir(), ...config },
   };
   const [first] = await addGroup(cluster, sizes[0], group0);
-  await eventually(() => first.root().ok('CLUSTER ENABLE SHARDING'), 30_000);
+  await eventually(() => first.root().ok('CLUSTER ENABLE SHARDING'));
   for (const size of sizes.slice(1)) {
     await addGroup(cluster, size);
   }

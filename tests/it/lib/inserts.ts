@@ -46,13 +46,11 @@ export class Inserts {
   async awaitMore(rows = 10): Promise<void> {
     const before = new Map(this.ackedAt);
     const waits = (n: Server) => n.alive() && (this.ackedAt.get(n) ?? 0) < (before.get(n) ?? 0) + rows;
-    await eventually(
-      () =>
-        assert.deepEqual(
-          this.nodes.filter(waits).map((n) => n.log()),
-          [],
-        ),
-      60_000,
+    await eventually(() =>
+      assert.deepEqual(
+        this.nodes.filter(waits).map((n) => n.log()),
+        [],
+      ),
     );
   }
 
@@ -65,7 +63,7 @@ export class Inserts {
   async check(): Promise<void> {
     await this.stop();
     for (const node of this.nodes) {
-      const rows = await eventually(() => node.root().rows(`SELECT id FROM ${this.table}`), 30_000);
+      const rows = await eventually(() => node.root().rows(`SELECT id FROM ${this.table}`));
       const there = new Set(rows.map(([id]) => Number(id)));
       assert.deepEqual(
         [...this.acked].filter((id) => !there.has(id)),

@@ -8,5 +8,5 @@ export async function runJob(root: Client, sql: string): Promise<void> {
   await root.ok(sql);
   const open = `SELECT job_type, status, message, exception_trace FROM system.jobs
     WHERE lower(status) NOT IN ('completed', 'skipped')`;
-  await eventually(async () => assert.deepEqual(await root.rows(open), []), 60_000);
+  await eventually(async () => assert.deepEqual(await root.rows(open), []));
 }

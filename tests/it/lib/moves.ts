@@ -23,7 +23,7 @@ export async function startEightShards(
     config: { 'auth.jwt_secret': SECRET, 'storage.local_url': makeStorageDir(), ...config },
   };
   const [first] = await addGroup(cluster, 1, { dataDir: single.dataDir, env });
-  await eventually(() => first.root().ok('CLUSTER ENABLE SHARDING'), 30_000);
+  await eventually(() => first.root().ok('CLUSTER ENABLE SHARDING'));
   return cluster;
 }
 
@@ -105,7 +105,7 @@ export class MoveLoad {
     const before = this.series.map(({ written }) => written + 2); // a transaction with two rows may be in progress
     const stalled = () => this.series.filter(({ received }, i) => Math.min(...received) <= before[i]);
     const describe = ({ client, ...rest }: Series) => JSON.stringify({ user: client.user, ...rest });
-    await eventually(() => this.failures.length > 0 || assert.deepEqual(stalled().map(describe), []), 60_000);
+    await eventually(() => this.failures.length > 0 || assert.deepEqual(stalled().map(describe), []));
     assert.deepEqual(this.failures, []);
   }
 
@@ -124,7 +124,7 @@ export class MoveLoad {
         assert.deepEqual(new Set(received), new Set([written]));
         const messages = [...this.consumed.values()].filter((m) => m.startsWith(`${client.user}:`));
         assert.deepEqual(messages.sort(), published.map((id) => `${client.user}:${id}`).sort());
-      }, 60_000);
+      });
     }
     await this.stop();
   }

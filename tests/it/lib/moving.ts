@@ -90,7 +90,7 @@ class Mover implements Companion {
   async begin(): Promise<void> {
     symlinkSync(this.storage, `${this.zero.dataDir}/storage`); // where tests look for the files
     await untilActive([this.zero, this.one], 1);
-    await eventually(() => this.one.root().ok('SELECT * FROM system.table_stats LIMIT 0'), 60_000);
+    await eventually(() => this.one.root().ok('SELECT * FROM system.table_stats LIMIT 0'));
     this.isStopping = false;
     this.moving = this.keepMoving();
   }
@@ -148,7 +148,7 @@ export async function startMoving(options: StartOptions): Promise<Server> {
   const [one] = await launchGroup(cluster, 1, 1, { env: options.env, binary: options.binary });
   await untilActive([zero], 1);
   for (let shard = 0; shard < SHARDS; shard++) {
-    await eventually(() => moveShard(zero.root(), shard, 1), 60_000);
+    await eventually(() => moveShard(zero.root(), shard, 1));
   }
   const mover = new Mover(zero, one, storage);
   await mover.begin();

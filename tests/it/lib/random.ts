@@ -53,23 +53,30 @@ export function assertTiming(holds: boolean, message: string): void {
 export function scaled(n: number): number {
   return Math.max(1, Math.round(n * scale));
 }
+
+/** The time after which a wait for a condition fails. No load on the machine explains such a delay. */
+export const PATIENCE_MS = Number(process.env.KL_IT_PATIENCE_MS ?? 180_000);
+
+/** Sleeps for a fixed time, which only the tests of the long lists may do. */
 export function sleep(ms: number): Promise<void> {
   return new Promise((done) => setTimeout(done, ms));
 }
 
-/** Slows a loop that only generates background load. In `make test-long` such a loop runs at full speed. */
-export async function pace(): Promise<void> {
-  if (!long) {
-    await sleep(10); // yields the processor to the operation under test
-  }
-}
+/** Pauses a loop that retries, polls or samples. The loop must end on a condition, and never on a number of pauses. */
+export const backOff = (): Promise<void> => sleep(20); // timing: a busy loop would starve the servers
 
-/** Calls `probe` until it does not throw, and returns its result. Rethrows its last error after `ms` milliseconds. */
-export async function eventually<T>(probe: () => Promise<T> | T, ms = 10_000): Promise<T> {
-  const start = Date.now();
-  for (let pause = 1; ; pause *= 2) {
+/** Slows a loop that only generates background load. In `make test-long` such a loop runs at full speed. */
+export const pace = (): Promise<void> => (long ? Promise.resolve() : backOff());
+
+/** Varies the order of concurrent events by a random delay. The test must pass for any delay, including none. */
+export const jitter = (random: Random, maxMs: number): Promise<void> => sleep(random.int(maxMs + 1)); // timing: no condition can choose an arbitrary moment for a crash
+
+/** Calls `probe` until it does not throw, and returns its result. Rethrows its last error after `patienceMs`. */
+export async function eventually<T>(probe: () => Promise<T> | T, patienceMs = PATIENCE_MS): Promise<T> {
+  const patience = AbortSignal.timeout(patienceMs);
+  for (let polls = 0; ; polls++) {
     // Check the deadline before the probe, so that a process stall during a probe does not make it the last attempt.
-    const isLast = Date.now() > start + ms;
+    const isLast = patience.aborted;
     try {
       return await probe();
     } catch (e) {
@@ -77,8 +84,7 @@ export async function eventually<T>(probe: () => Promise<T> | T, ms = 10_000): P
         throw e;
       }
     }
-    // Polling costs processor time, so a long wait polls less often.
-    pause = Math.min(pause, 20 + (Date.now() - start) / 20, 250);
-    await sleep(pause);
+    // timing: a condition in another process must be polled, and less often in a long wait, to save processor time
+    await sleep(Math.min(2 ** polls, 20 * 1.05 ** polls, 250));
   }
 }

@@ -25,6 +25,7 @@ import { assertBodyDescribed } from './described.js';
 import { masterKey } from './encryption.js';
 import { Client, postText } from './http.js';
 import { freePort } from './ports.js';
+import { PATIENCE_MS } from './random.js';
 
 const root = resolve(fileURLToPath(import.meta.url), '../../../..');
 export const build = resolve(root, process.env.KALAMDB_BUILD ?? 'build/release');
@@ -46,6 +47,9 @@ export interface StartOptions {
   wrapper?: string[]; // command prefix that runs the server, such as prlimit with its options
 }
 
+/** The socket of tests/servers/settle.c, relative to each server's directory. */
+export const SETTLE_SOCKET = 'run/settle.sock';
+
 const WATCHDOG_REPORT = /^.*(has been stalled for|the oldest write of writer|has been without a leader for).*$/gm;
 
 // Default settings for tests, which log in often and send many requests from one address.
@@ -57,6 +61,11 @@ const testConfig: Config = {
   'logging.level': 'warn',
   'flush.default_row_limit': 0, // disables automatic flushes, so that tests control when rows are archived
   'flush.default_time_interval': 0,
+  // A test of a timeout sets it. Otherwise, a busy machine must not reach it.
+  'execution.statement_timeout_ms': 300_000,
+  'execution.transaction_timeout_ms': 300_000,
+  'websocket.auth_timeout_secs': 100,
+  'postgres.auth_timeout_secs': 300,
   ...(process.env.KL_IT_ENCRYPT && { 'encryption.master_key': masterKey('a') }), // runs any test with encryption
 };
 
@@ -228,8 +237,8 @@ export class Server {
   get logFile(): string {
     const loggers = this.alive() ? this.threads('logger') : [];
     const isWriting = (thread: string) => /\) [RD] /.test(readThreadFile(thread, 'stat') ?? '');
-    for (let ms = 0; ms < 2000 && loggers.some(isWriting); ms++) {
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1);
+    while (loggers.some(isWriting)) {
+      // The getter is synchronous, and each probe is a system call, which lets the logger run.
     }
     return join(this.dir, 'server.log');
   }
@@ -251,7 +260,7 @@ export class Server {
     const args = ['--config', config, '--data', this.dataDir, '--listen', address];
     const [command, ...rest] = [...(this.options.wrapper ?? []), this.binary, ...args];
     const child = spawn(command, rest, {
-      env: cleanEnv(this.dir, this.options.env),
+      env: cleanEnv(this.dir, { KL_SETTLE_SOCKET: SETTLE_SOCKET, ...this.options.env }),
       stdio: ['ignore', 'pipe', log],
       cwd: this.dir,
     });
@@ -296,12 +305,8 @@ export class Server {
     });
     ended.catch(() => undefined);
     let timer: NodeJS.Timeout | undefined;
-    const seconds = isSanitized ? 120 : 30;
     const late = new Promise<never>((_, fail) => {
-      timer = setTimeout(
-        () => fail(new Error(`server is not ready after ${seconds} s:\n${out}${this.log()}`)),
-        seconds * 1000,
-      );
+      timer = setTimeout(() => fail(new Error(`server is not ready:\n${out}${this.log()}`)), PATIENCE_MS);
     });
     try {
       return await Promise.race([line, ended, late]);
@@ -370,13 +375,12 @@ export class Server {
     return await this.exited;
   }
 
-  // Stops the server with SIGTERM. Throws if it does not exit within `ms` milliseconds, or exits with a nonzero status.
-  // The default includes the time for which a request in progress can wait for a leader.
-  async stop(ms = 20_000 + Number(this.options.config?.['cluster.replication_timeout_ms'] ?? 0)): Promise<void> {
+  // Stops the server with SIGTERM. Throws if it does not exit, or exits with a nonzero status.
+  async stop(): Promise<void> {
     await this.companion?.stop('SIGTERM');
     if (this.alive()) {
       this.child.kill('SIGTERM');
-      const timer = setTimeout(() => this.child.kill('SIGKILL'), ms);
+      const timer = setTimeout(() => this.child.kill('SIGKILL'), PATIENCE_MS);
       const end = await this.exited;
       clearTimeout(timer);
       if (end.code !== 0) {

@@ -4,12 +4,7 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
 import { eventually } from './random.js';
-import type { Server } from './server.js';
-
-const SOCKET = 'settle.sock'; // relative to each server's directory
-
-/** The environment of a test server that settle() can wait for. The environment of adjustableClock() includes it. */
-export const settles = { KL_SETTLE_SOCKET: SOCKET };
+import { type Server, SETTLE_SOCKET } from './server.js';
 
 /** One server, or all nodes of a cluster or of its groups. */
 export type Servers = Server | Server[] | { groups: Server[][] };
@@ -30,7 +25,7 @@ export function runningNodes(servers: Servers): Server[] {
 
 /** Waits for each node to be idle, and returns their progress. Throws if one stays busy, or waits for another. */
 async function survey(nodes: Server[]): Promise<number[]> {
-  const all = (await Promise.all(nodes.map((node) => json(connect(join(node.dir, SOCKET)))))) as Survey[];
+  const all = (await Promise.all(nodes.map((node) => json(connect(join(node.dir, SETTLE_SOCKET)))))) as Survey[];
   for (const [i, { busy, group, feed }] of all.entries()) {
     assert.equal(busy, '', `${nodes[i].url} does not settle: ${busy}`);
     assert.ok(
@@ -43,10 +38,11 @@ async function survey(nodes: Server[]): Promise<number[]> {
 }
 
 /**
- * Waits until the running nodes have run all timers and jobs that are due, their writers and thread pools are idle, and
- * every node has applied all commits. Work that is due later does not count.
+ * Waits until the running nodes have run all timers and jobs that are due, their event loops have handled the input
+ * that had arrived, their writers and thread pools are idle, and every node has applied all commits. Work that is due
+ * later does not count.
  */
-export async function settle(servers: Servers, ms = 60_000): Promise<void> {
+export async function settle(servers: Servers): Promise<void> {
   const nodes = runningNodes(servers);
   await eventually(async () => {
     if (nodes.every((node) => node.alive())) {
@@ -55,7 +51,7 @@ export async function settle(servers: Servers, ms = 60_000): Promise<void> {
         assert.deepEqual(await survey(nodes), progress, 'the nodes keep working');
       }
     }
-  }, ms);
+  });
   assert.ok(
     nodes.every((node) => node.alive()),
     'a node has ended while it was settling',

@@ -25,7 +25,7 @@ export async function createSuspectIndexes(node: Server, group: number): Promise
   await owner.ok("INSERT INTO public.tasks VALUES (1, 1, 'A', false)");
   if (group !== 0) {
     const shard = await shardOf(root, 'owner');
-    await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`), 30_000);
+    await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`));
   }
   await root.all(`BEGIN; CREATE INDEX tasks_open ON public.tasks (n) WHERE NOT done;
     CREATE INDEX tasks_lower ON public.tasks (lower(title)); COMMIT`);
@@ -42,7 +42,7 @@ export async function indexStates(node: Server): Promise<string[]> {
 /** Waits until those indexes are ready, and asserts that queries find the row through them. */
 export async function assertRepaired(node: Server): Promise<void> {
   const ready = ['lower,ready', 'open,ready', 'plain,ready', 'sole,ready'];
-  await eventually(async () => assert.deepEqual(await indexStates(node), ready), 60_000);
+  await eventually(async () => assert.deepEqual(await indexStates(node), ready));
   const owner = await node.login('owner');
   for (const [index, condition] of Object.entries({ open: 'n = 1 AND NOT done', lower: "lower(title) = 'a'" })) {
     const sql = `SELECT id FROM public.tasks WHERE ${condition}`;

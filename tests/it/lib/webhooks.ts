@@ -9,7 +9,7 @@ import { Webhook } from 'standardwebhooks';
 import type { Client, Row } from './http.js';
 import { eventually } from './random.js';
 
-export const soon = <T>(probe: () => Promise<T> | T) => eventually(probe, 60_000);
+export const soon = <T>(probe: () => Promise<T> | T) => eventually(probe);
 export const makeSecret = (fill: string): string => `whsec_${Buffer.alloc(32, fill).toString('base64')}`;
 
 export interface Request {

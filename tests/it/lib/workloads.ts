@@ -218,7 +218,7 @@ export async function ledger(context: WorkloadContext): Promise<Workload> {
       const wrong = [...outcomes].filter(([id, how]) => how !== 'unknown' && there.has(id) !== (how === 'written'));
       assert.deepEqual(wrong, [], 'acknowledged rows must exist, and rejected rows must not');
       for (const { ids: received, problems } of listeners) {
-        await eventually(() => assert.ok(received.length >= ids.length, `${received.length} of ${ids.length}`), 30_000);
+        await eventually(() => assert.ok(received.length >= ids.length, `${received.length} of ${ids.length}`));
         const at = received.findIndex((id, i) => id !== ids[i]);
         assert.equal(at, -1, `live query: ${received.slice(at, at + 5)}; expected ${ids.slice(at, at + 5)}`);
         assert.deepEqual(problems, []);

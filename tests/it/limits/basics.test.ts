@@ -38,7 +38,7 @@ const alive = async (context: string) => {
 };
 
 describe('size limits', { concurrency: false }, () => {
-  test('100,000 rows can be inserted, read, updated and deleted', { timeout: 60_000 }, async () => {
+  test('100,000 rows can be inserted, read, updated and deleted', async () => {
     for (let i = 0; i < 20; i++) {
       await root.ok(
         'INSERT INTO l.t VALUES ' +
@@ -192,7 +192,7 @@ describe('size limits', { concurrency: false }, () => {
     await slow;
     assert.ok(Date.now() - started < 10_000, `${Date.now() - started} ms`);
   });
-  test('a client disconnect cancels the running statement', { timeout: 60_000 }, async () => {
+  test('a client disconnect cancels the running statement', async () => {
     const single = await Server.start({
       config: { 'execution.statement_timeout_ms': 60_000, 'execution.query_threads': 1 },
     });

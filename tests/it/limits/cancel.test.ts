@@ -54,7 +54,7 @@ async function waitUntilIdle(label: string): Promise<void> {
     const begin = server.cpuMs();
     await sleep(200); // the measurement interval
     assert.ok(server.cpuMs() - begin < 80, `${label}: still ${server.cpuMs() - begin} ms of CPU time in 200 ms`);
-  }, 6000);
+  });
 }
 
 const endless = "FROM c.t a, c.t b, c.t d WHERE (a.id + b.id + d.id)::TEXT = 'x'";
@@ -168,14 +168,14 @@ describe('KILL QUERY', { concurrency: false }, () => {
     String((await root.rows(`SELECT state FROM system.queries WHERE query_id = '${id}'`))[0]?.[0]);
   const list = (client: Client) =>
     client.objects("SELECT query_id, user_id, sql, state FROM system.queries WHERE query_id LIKE 'mine%' ORDER BY 1");
-  test('cancels running and waiting queries, as their user or an admin', { timeout: 60_000 }, async () => {
+  test('cancels running and waiting queries, as their user or an admin', async () => {
     const ann = await server.createUser('ann');
     const ben = await server.createUser('ben');
     const forever = 'SELECT SUM(i % 7) FROM generate_series(1, 1000000000000) g(i)';
     const runs = send(ann, 'mine-1', `BEGIN; INSERT INTO c.into_me VALUES (8, 8); ${forever}; COMMIT`);
-    await eventually(async () => assert.match(await stateOf('mine-1'), /running/), 5000);
+    await eventually(async () => assert.match(await stateOf('mine-1'), /running/));
     const waits = send(ann, 'mine-2', forever);
-    await eventually(async () => assert.match(await stateOf('mine-2'), /waiting/), 5000);
+    await eventually(async () => assert.match(await stateOf('mine-2'), /waiting/));
     assert.deepEqual(await list(ben), []);
     assert.deepEqual(
       (await list(ann)).map((q) => [q.query_id, q.user_id, /VALUES \(\?, \?\)/.test(String(q.sql))]),
@@ -201,13 +201,13 @@ describe('cancellation', { concurrency: false }, () => {
   // workload.
   for (const [i, [name, sql]] of workloads.entries()) {
     const list = longIf(!['cross join', 'UPDATE', 'transaction'].includes(name));
-    test(`client disconnect: ${name}`, { list: i % 2 === 0 ? list : 'qualify', timeout: 60_000 }, async () => {
+    test(`client disconnect: ${name}`, { list: i % 2 === 0 ? list : 'qualify' }, async () => {
       const bytes = await abandon(sql, 350, name.length % 2 === 0 ? 'end' : 'reset');
       assert.equal(bytes, 0, 'the statement finished, so the workload is too small for this test');
       await waitUntilIdle(name);
       await assertNoEffect(name);
     });
-    test(`statement timeout: ${name}`, { list: i % 2 === 0 ? 'qualify' : list, timeout: 60_000 }, async () => {
+    test(`statement timeout: ${name}`, { list: i % 2 === 0 ? 'qualify' : list }, async () => {
       const begin = Date.now();
       const reply = await root.sql(`SET statement_timeout = 300; ${sql}`);
       const took = Date.now() - begin;
@@ -221,7 +221,7 @@ describe('cancellation', { concurrency: false }, () => {
     });
   }
 
-  test('a write transaction is aborted at the transaction timeout', { timeout: 60_000 }, async () => {
+  test('a write transaction is aborted at the transaction timeout', async () => {
     const short = await Server.start({
       config: { 'execution.transaction_timeout_ms': 500, 'execution.query_threads': 1 },
     });
@@ -272,7 +272,7 @@ describe('cancellation', { concurrency: false }, () => {
     await root.ok('DROP INDEX c.of_big');
   });
 
-  test('queued requests do not run after their clients disconnect', { timeout: 60_000 }, async () => {
+  test('queued requests do not run after their clients disconnect', async () => {
     const holder = abandon(`SELECT COUNT(*) ${endless}`, 1200);
     await sleep(100); // gives the first request time to occupy the query thread, or at least to be queued
     const waiting = Array.from({ length: 30 }, (_, i) =>
@@ -308,6 +308,6 @@ describe('cancellation', { concurrency: false }, () => {
     await Promise.all(others);
     assert.ok(answered > 50, `${answered} responses in the meantime`);
     await waitUntilIdle('many disconnects');
-    await eventually(async () => await assertNoEffect('many disconnects'), 8000);
+    await eventually(async () => await assertNoEffect('many disconnects'));
   });
 });

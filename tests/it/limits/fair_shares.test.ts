@@ -65,7 +65,7 @@ test('idle cursors are evicted when they hold the memory that other users need',
     await fillMemory(wire);
   }
   assert.ok((await metric('users_memory_refused_total')) > 0);
-  await eventually(() => ben.ok("SELECT repeat('b', 50000) FROM generate_series(1, 30)"), 30_000);
+  await eventually(() => ben.ok("SELECT repeat('b', 50000) FROM generate_series(1, 30)"));
   assert.deepEqual((await wires[0].until('none')).map(brief), ['E 53200']);
   wires.forEach((wire) => wire.close());
 });

@@ -26,7 +26,7 @@ after(async () => {
 
 const LARGE = "SELECT repeat('x', 500000) FROM generate_series(1, 40)";
 
-test("unread responses are buffered up to the user's memory limit", { timeout: 60_000 }, async () => {
+test("unread responses are buffered up to the user's memory limit", async () => {
   const pending = [];
   for (let i = 0; i < 6; i++) {
     pending.push(await postWithoutReading(ana, LARGE));
@@ -45,7 +45,7 @@ test("unread responses are buffered up to the user's memory limit", { timeout: 6
   }
 });
 
-test('a large request body needs a login, and counts against the memory limit', { timeout: 10_000 }, async () => {
+test('a large request body needs a login, and counts against the memory limit', async () => {
   assert.equal(await announce(server.url, 9 << 20).status, 401);
   const uploads = Array.from({ length: 9 }, () => announce(server.url, 9 << 20, ana.token));
   assert.equal(await Promise.race(uploads.map((c) => c.status)), 503);
@@ -54,7 +54,7 @@ test('a large request body needs a login, and counts against the memory limit', 
   await eventually(() => ana.ok(LARGE));
 });
 
-test('incomplete WebSocket messages count against the memory limit', { timeout: 20_000 }, async () => {
+test('incomplete WebSocket messages count against the memory limit', async () => {
   const sockets = await Promise.all(Array.from({ length: 80 }, () => Raw.signedIn(server.port, ana.token)));
   const partial = encode(op.text, 'x'.repeat(900_000), { length: 1_000_000 });
   sockets.forEach((raw) => raw.write(partial));
@@ -107,7 +107,7 @@ test("a request that alone exceeds the user's memory limit fails instead of wait
   );
 });
 
-test("materialized live results count against the user's memory limit", { timeout: 60_000 }, async () => {
+test("materialized live results count against the user's memory limit", async () => {
   await server.root().ok('CREATE NAMESPACE k');
   await server.root().ok("CREATE TABLE k.m (id BIGINT PRIMARY KEY, text TEXT) WITH (TYPE = 'USER')");
   await ana.ok("INSERT INTO k.m SELECT n, repeat('x', 1000) FROM generate_series(1, 3000) g(n)");
@@ -136,7 +136,7 @@ test('the write timeout closes a stalled client, but not a slow one', {
     slow.socket.pause();
     const reading = setInterval(() => slow.socket.read(1 << 20) ?? slow.socket.resume(), 100);
     const idle = await postWithoutReading(strict.root(), LARGE);
-    await eventually(async () => assert.equal(await held(), 0), 50_000);
+    await eventually(async () => assert.equal(await held(), 0));
     clearInterval(reading);
     assert.ok(!closed && read > 19e6, `the slow client read ${read} bytes`);
     idle.socket.destroy();

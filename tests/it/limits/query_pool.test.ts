@@ -45,7 +45,7 @@ for (const { name, threads, accounts, each, sql, options } of [
       await root.ok(SHORT);
       await bob.ok(SHORT);
       assert.ok(errors.length > 0);
-    }, 60_000);
+    });
     for (let i = 0; i < 50; i++) await bob.ok(SHORT);
     for (const error of errors) assert.match(error, /other users are waiting for a query thread/);
     assert.ok(errors.length <= (accounts * each) / 2, `${errors.length} statements were canceled`);
@@ -102,6 +102,6 @@ test('the initial loads of subscriptions leave threads to other users', { list: 
   for (const [i, socket] of sockets.entries()) {
     socket.subscribe('s', `SELECT id FROM t WHERE md5(repeat('a', n)) = '${i}'`, { last_rows: 1 });
   }
-  await eventually(() => assert.ok(server.cpuMs() > startMs + 1000), 60_000);
+  await eventually(() => assert.ok(server.cpuMs() > startMs + 1000));
   await bob.ok(SHORT);
 });

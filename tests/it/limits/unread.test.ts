@@ -259,7 +259,7 @@ test('a node that relays WebSockets to another group grows by at most twice the 
   const [root, eve] = [relay.root(), await relay.createUser('eve')];
   await root.ok('CREATE USER TABLE public.big (id INT PRIMARY KEY, body TEXT)');
   await eventually(async () => root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, 'eve')} TO GROUP 1`));
-  await eventually(async () => assert.equal(await groupOf(root, 'eve'), 1), 30_000);
+  await eventually(async () => assert.equal(await groupOf(root, 'eve'), 1));
   await eve.ok("INSERT INTO public.big SELECT i, repeat('x', 32000) FROM generate_series(1, 50) i");
 
   const sockets: TcpSocket[] = [];
@@ -276,7 +276,7 @@ test('a node that relays WebSockets to another group grows by at most twice the 
     const honest = await Socket.open(eve);
     honest.subscribe('page', PAGE, {});
     await honest.find((m) => m.type === 'initial_data_batch').finally(() => honest.close());
-  }, 30_000);
+  });
 });
 
 test("a result that has waited five seconds closes its user's stalled connections", {
@@ -293,7 +293,7 @@ test("a result that has waited five seconds closes its user's stalled connection
   const honest = await Socket.open(owner.client);
   honest.subscribe('page', PAGE, {});
   await honest.find((m) => m.type === 'initial_data_batch', 0, 60_000);
-  await eventually(async () => assert.ok((await subscriptions()) < 30 * 8), 30_000);
+  await eventually(async () => assert.ok((await subscriptions()) < 30 * 8));
   oldest.resume();
   await eventually(() => assert.ok(oldest.destroyed), 3000);
   await honest.close();

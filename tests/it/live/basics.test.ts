@@ -46,9 +46,8 @@ test('a subscriber that stops reading catches up without losing changes', async 
   // messages as after a resume.
   copy.resumed = true;
   socket.ws.resume();
-  await eventually(
-    async () => assert.deepEqual(copy.snapshot(), canonical(await alice.objects('SELECT id, b, _seq FROM l.pool'))),
-    20_000,
+  await eventually(async () =>
+    assert.deepEqual(copy.snapshot(), canonical(await alice.objects('SELECT id, b, _seq FROM l.pool'))),
   );
   await socket.close();
   await bob.ok('DELETE FROM l.pool WHERE id >= 5000000');
@@ -70,13 +69,11 @@ test('a range filter on a UUID, BYTES or INET column receives every matching row
     const uuid = `${hex}000000-0000-0000-0000-000000000000`;
     await root.ok(`INSERT INTO l.keys VALUES (${id}, '${uuid}', X'${hex}', '${byte}.0.0.1')`);
   }
-  await eventually(
-    () =>
-      assert.deepEqual(
-        copies.map((copy) => copy.snapshot().length),
-        [3, 3, 3, 3, 3, 3],
-      ),
-    10_000,
+  await eventually(() =>
+    assert.deepEqual(
+      copies.map((copy) => copy.snapshot().length),
+      [3, 3, 3, 3, 3, 3],
+    ),
   );
   await socket.close();
 });
@@ -625,19 +622,17 @@ describe('messages', { concurrency: false }, () => {
     const changes = (id: string) =>
       s.messages.filter((m) => m.type === 'change' && m.subscription_id === id) as Change[];
     await alice.ok("INSERT INTO l.recent VALUES (1, NOW()), (2, NOW() - INTERVAL '1 minute')");
-    await eventually(
-      () =>
-        assert.deepEqual(
-          changes('recent').map((m) => [m.change_type, m.rows?.[0].id, m.old_values?.[0].id]),
-          [
-            ['insert', 1, undefined],
-            ['delete', undefined, 1],
-          ],
-        ),
-      5000,
+    await eventually(() =>
+      assert.deepEqual(
+        changes('recent').map((m) => [m.change_type, m.rows?.[0].id, m.old_values?.[0].id]),
+        [
+          ['insert', 1, undefined],
+          ['delete', undefined, 1],
+        ],
+      ),
     );
     assert.deepEqual(await alice.rows(recent), []);
-    await eventually(() => assert.equal(changes('older').at(-1)?.rows?.[0].n, '2'), 5000);
+    await eventually(() => assert.equal(changes('older').at(-1)?.rows?.[0].n, '2'));
     await s.close();
   });
 
@@ -651,7 +646,7 @@ describe('messages', { concurrency: false }, () => {
     }
     await alice.ok('INSERT INTO l.beats VALUES (2, 7), (1, 3), (2, 8)');
     const changes = () => s.messages.filter((m) => m.type === 'change') as Change[];
-    await eventually(() => assert.equal(changes().length, 8), 8000);
+    await eventually(() => assert.equal(changes().length, 8));
     assert.deepEqual(
       changes().map((m) => [m.change_type, m.rows?.[0].n, m.old_values?.[0].n]),
       [

@@ -201,7 +201,7 @@ async function read(client: Client, table: string): Promise<Map<number, number>>
   return new Map((await client.rows(`SELECT id, v FROM ${table}`)).map((r) => [Number(r[0]), r[1] as number]));
 }
 
-test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeout: 1_100_000 }, async () => {
+test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, async () => {
   const writers = Array.from(
     { length: 8 },
     (_, i) => new Writer(i, users[i % users.length], i < 5 ? 'c.pool' : 'c.own'),

@@ -189,12 +189,12 @@ test('the differences that wait for an event loop have a common limit, which spa
   const runs = await countRuns();
   const step = await hold([server], 'live.notice', '+');
   await room.send('x');
-  await eventually(async () => assert.ok((await countRuns()) >= runs + large.length), 30_000);
+  await eventually(async () => assert.ok((await countRuns()) >= runs + large.length));
   await other.send('second');
   const dropped = await readCounter('live_catch_ups_total');
   await step.release();
   await assertCurrent([small]);
-  await eventually(() => assert.ok(large.every((copy) => copy.rows.size === 1)), 30_000);
+  await eventually(() => assert.ok(large.every((copy) => copy.rows.size === 1)));
 
   // A subscription that has overflowed its socket is counted, but one whose differences were discarded is not.
   const resyncs = large.reduce((sum, copy) => sum + copy.resyncs, 0);
@@ -297,7 +297,7 @@ test('a client that does not read gets no early updates', async (t) => {
   await eventually(async () => {
     await room.send(randomBytes(300_000).toString('base64'));
     assert.ok(await root.value("SELECT bool_or(status = 'catching_up') FROM system.live"));
-  }, 30_000);
+  });
 
   const [runs, start] = [await countRuns(), performance.now()];
   for (let i = 0; i < 100; i++) await room.send('small');

@@ -543,7 +543,7 @@ test('maintained results on followers continue through a failover', { list: 'tes
   );
   await playRounds(r, leader.root(), watchers, next, 20);
   await leader.kill();
-  await eventually(() => followers[0].root().ok('UPDATE c.rooms SET at = 1 WHERE id = 1'), 30_000);
+  await eventually(() => followers[0].root().ok('UPDATE c.rooms SET at = 1 WHERE id = 1'));
   await playRounds(r, followers[0].root(), watchers, next, 20);
   await Promise.all(watchers.map(({ socket }) => socket.close()));
   await Promise.all(followers.map((node) => node.stop()));

@@ -417,7 +417,7 @@ function rowsOf(result: Result, { floor, hasSeq }: Copy): string[] {
   return rows.map((row) => JSON.stringify(Object.fromEntries(columns.map((c) => [c.name, row[c.i]])))).sort();
 }
 
-test(`subscribed rows match SELECT results over ${steps} random steps`, { timeout: 1_100_000 }, async () => {
+test(`subscribed rows match SELECT results over ${steps} random steps`, async () => {
   const random = seeded('live oracle');
   const [start, cpu] = [performance.now(), process.cpuUsage()];
   const more = () => total.steps < steps;

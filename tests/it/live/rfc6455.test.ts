@@ -304,7 +304,7 @@ test('a slow reader receives every frame intact, including pongs', async () => {
     }
     raw.frames.splice(0, raw.frames.length, ...raw.frames.filter((f) => f.op !== text));
     assert.equal(seen.size, ids.length);
-  }, 30_000);
+  });
   await raw.ping();
   const pongs = raw.frames.filter((f) => f.op === pong).map((f) => Number(f.payload.toString()));
   assert.ok(pongs.includes(1000) && pongs.every((p, i) => i === 0 || !(p <= pongs[i - 1])), 'in order');
@@ -394,7 +394,7 @@ describe('7: closing', () => {
     const raw = await open();
     raw.send(text, 'no JSON');
     await raw.frame(close);
-    await eventually(() => assert.ok(raw.ended, 'the connection closes'), 10_000);
+    await eventually(() => assert.ok(raw.ended, 'the connection closes'));
   });
   test('a client that disconnects without a close frame loses its subscriptions', async () => {
     const raws = await Promise.all(Array.from({ length: 20 }, open));

@@ -66,7 +66,7 @@ async function authenticate(raw: Raw, bearer: string): Promise<Message> {
   return await eventually(() => {
     assert.ok(successes(raw).length > before, JSON.stringify(raw.messages()));
     return successes(raw)[before];
-  }, 5000);
+  });
 }
 
 test('an expired token closes the connection with TOKEN_EXPIRED', async () => {
@@ -207,12 +207,12 @@ test('an unresponsive peer is disconnected', async () => {
   const live = () => root.value("SELECT COUNT(*) FROM system.live WHERE user_id = 'gabi'");
   assert.equal(await live(), '1');
   raw.tcp.pause(); // the kernel still accepts data, but the client does not respond
-  await eventually(async () => assert.equal(await live(), '0'), 8000);
+  await eventually(async () => assert.equal(await live(), '0'));
   raw.tcp.resume();
   assert.equal((await raw.closeFrame()).reason, 'Heartbeat timeout');
   assert.ok(
     raw.frames.some((f) => f.op === op.ping),
     'the server sent a ping first',
   );
-  await eventually(() => assert.ok(raw.ended, 'the connection closes without a reply to the close frame'), 8000);
+  await eventually(() => assert.ok(raw.ended, 'the connection closes without a reply to the close frame'));
 });

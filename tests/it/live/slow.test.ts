@@ -154,7 +154,7 @@ test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeou
       // A failing assert.deepEqual would spend seconds on the difference of 2 MB of rows. The client would send no
       // pings during that time, and the server would disconnect it.
       const isDone = () => copy.socket!.closed !== undefined || isDeepStrictEqual(copy.snapshot(), expected);
-      await eventually(() => assert.ok(isDone(), 'the slow reader has not caught up'), 60_000);
+      await eventually(() => assert.ok(isDone(), 'the slow reader has not caught up'));
       assert.equal(copy.socket!.closed, undefined);
     }
     stop();
@@ -234,7 +234,7 @@ test('stalled readers are disconnected, and their memory is released', {
       await root.ok(`INSERT INTO s.n SELECT i, repeat('text ', 400) FROM generate_series(1, 100) AS g(i)`);
       peak = Math.max(peak, memory());
     }
-    await eventually(async () => assert.equal(await live(), 0), 20_000);
+    await eventually(async () => assert.equal(await live(), 0));
     sockets.forEach((socket) => socket.drop());
     return { start, peak };
   };

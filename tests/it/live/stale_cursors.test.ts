@@ -126,17 +126,17 @@ test('a group invalidates the cursors that it issued before an ALTER TABLE arriv
     second.arm('groups.feed:1+');
     await second.restart();
     await root.ok('ALTER TABLE t ADD COLUMN n INT DEFAULT 7');
-    await eventually(() => ann.ok('INSERT INTO t (id) VALUES (1) ON CONFLICT DO NOTHING'), 30_000);
+    await eventually(() => ann.ok('INSERT INTO t (id) VALUES (1) ON CONFLICT DO NOTHING'));
     const [stale, other] = [await loaded(ann), await loaded(ann, 'SELECT * FROM other')];
     assert.deepEqual(stale.snapshot().map(withoutSeq), ['{"id":1}']);
 
     second.arm('move.verify:1+');
     await second.restart();
-    await eventually(() => ann.ok('SELECT n FROM t'), 30_000);
+    await eventually(() => ann.ok('SELECT n FROM t'));
     const current = await resume(await resume(stale, 1), 0);
     await resume(other, 0);
 
-    await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 0`), 30_000);
+    await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 0`));
     await resume(stale, 1, atFirst);
     await resume(current, 0, atFirst);
     await resume(other, 0, atFirst);

@@ -140,7 +140,7 @@ test('sync holds under load, including for readers that fall behind', {
   assert.ok(Number(behind) > 0, 'no subscription fell behind');
 });
 
-test('a subscription can resume from the highest _seq of a SELECT result', { timeout: 60_000 }, async () => {
+test('a subscription can resume from the highest _seq of a SELECT result', async () => {
   await root.all(`DROP TABLE IF EXISTS s.w; CREATE TABLE s.w (id INT PRIMARY KEY, v INT) WITH (TYPE = 'SHARED');
     INSERT INTO s.w SELECT i, 0 FROM generate_series(1, 300) AS g(i)`);
   let writing = true;
@@ -208,7 +208,7 @@ test('a ping does not wait for the writer threads, but detects a stuck one', {
     rmSync(blocker);
     await write;
     assert.deepEqual([early, late], [true, false]);
-  }, 30_000);
+  });
   await socket.sync();
   await socket.close();
 });

@@ -453,7 +453,7 @@ async function cleanUp(scene: Scene, event: string): Promise<void> {
   }
   await scene.root.ok(`DROP NAMESPACE ${scene.ns} CASCADE`);
   if (event === 'a shard move') {
-    await eventually(() => scene.moveShard(1), 30_000);
+    await eventually(() => scene.moveShard(1));
   }
 }
 
@@ -464,7 +464,7 @@ function declareCrossings(nodes: Server[], optionsOf: (point: string, event: str
     for (const [k, [name, event]] of Object.entries(EVENTS).entries()) {
       const options = optionsOf(point, name, i + k);
       if (options) {
-        test(`${phase} at ${point}, with ${name}`, { ...options, timeout: 120_000 }, async (t) => {
+        test(`${phase} at ${point}, with ${name}`, { ...options }, async (t) => {
           const scene = new Scene(nodes);
           t.after(() => cleanUp(scene, name));
           await cross(scene, point, PHASES[phase], event);
@@ -548,7 +548,7 @@ describe('two groups', { list: 'test-long' }, () => {
     await addGroup(cluster, 1, { env: replaceableFaults });
     nodes.push(...cluster.groups.flat());
     for (let shard = 0; shard < 8; shard++) {
-      await eventually(() => nodes[0].root().ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`), 60_000);
+      await eventually(() => nodes[0].root().ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`));
     }
   });
   after(() => Promise.all(nodes.map((node) => node.stop())));

@@ -13,8 +13,7 @@ import { Server } from '../lib/server.js';
 import { describe, longIf, test } from '../lib/test.js';
 
 const COUNT = 'SELECT max(body) FROM chat.messages';
-const untilClear = (server: Server) =>
-  eventually(async () => assert.deepEqual(await criticalProblems(server), []), 30_000);
+const untilClear = (server: Server) => eventually(async () => assert.deepEqual(await criticalProblems(server), []));
 
 for (const isEncrypted of [false, true]) {
   const start = () => Server.start({ config: isEncrypted ? { 'encryption.master_key': masterKey('1') } : {} });

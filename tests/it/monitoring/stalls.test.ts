@@ -11,9 +11,9 @@ import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
-const untilLogged = (server: Server, line: RegExp) => eventually(() => assert.match(server.log(), line), 30_000);
+const untilLogged = (server: Server, line: RegExp) => eventually(() => assert.match(server.log(), line));
 const untilStalledDisks = (server: Server, count: number) =>
-  eventually(async () => assert.equal((await problemSubjects(server, 'disk_stalled')).length, count), 30_000);
+  eventually(async () => assert.equal((await problemSubjects(server, 'disk_stalled')).length, count));
 
 test('a writer that waits for the disk or a quorum is logged, and an idle one is not', async (t) => {
   const blocker = join(makeTempDir(), 'block');
@@ -47,9 +47,9 @@ test('an idle single server reports a stalled disk and a slow disk', async (t) =
   assert.equal(await countSlowDisks(), 0); // logs in while the disk works
 
   writeFileSync(delay, '300');
-  await eventually(async () => assert.equal(await countSlowDisks(), 1), 30_000);
+  await eventually(async () => assert.equal(await countSlowDisks(), 1));
   rmSync(delay);
-  await eventually(async () => assert.equal(await countSlowDisks(), 0), 30_000);
+  await eventually(async () => assert.equal(await countSlowDisks(), 0));
 
   writeFileSync(blocker, '');
   await untilStalledDisks(server, 1);

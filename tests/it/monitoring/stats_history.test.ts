@@ -21,7 +21,7 @@ const samples = (n: number) =>
     const rows = await server.root().objects('SELECT * FROM system.stats_history');
     assert.ok(rows.length >= n, `${rows.length} samples`);
     return rows as unknown as Sample[];
-  }, 20_000);
+  });
 
 test('each sample has the current counters and the latencies since the previous sample', async () => {
   const root = server.root();

@@ -252,7 +252,7 @@ describe('activity', { concurrency: false }, () => {
     assert.deepEqual(await root.rows('SELECT * FROM system.transactions'), []);
   });
 
-  test('a slow statement is logged once, without its values', { timeout: 60_000 }, async () => {
+  test('a slow statement is logged once, without its values', async () => {
     const secret = 'Nobody-Reads-This-7';
     const reply = await root.sql(`${slow(secret, 150)} /* ${secret} */`);
     assert.equal(reply.status, 'success', reply.error?.message);
@@ -276,7 +276,7 @@ describe('activity', { concurrency: false }, () => {
     );
   });
 
-  test('a slow statement that fails is logged, and fast statements are not', { timeout: 60_000 }, async () => {
+  test('a slow statement that fails is logged, and fast statements are not', async () => {
     const begun = performance.now();
     await root.ok('SELECT 1 AS quick_statement');
     const wasQuick = performance.now() - begun < 300;

@@ -204,7 +204,7 @@ test('10,000 incomplete startups use little memory and time out', { list: 'quali
   }
   (await mallory()).close();
   assert.ok(resident() - before < all.length * 32_000 || /san/.test(server.binary), `${resident() - before} bytes`);
-  await eventually(async () => assert.equal(await connections(), 1), 30_000);
+  await eventually(async () => assert.equal(await connections(), 1));
   all.forEach((wire) => wire.close());
 });
 

@@ -133,7 +133,7 @@ test('hidden rows leave no trace without indexes', assertNoTrace);
 test('hidden rows leave no trace with text, vector and ordinary indexes', async () => {
   await root.all(`CREATE INDEX ON c.posts USING text (body);
     CREATE INDEX ON c.posts USING hnsw (e vector_l2_ops) WITH (m = 8, ef_construction = 32)`);
-  await eventually(async () => assert.match(await planOf(searches[0]), /vector index[^]*Rows read: \d{1,3}\n/), 60_000);
+  await eventually(async () => assert.match(await planOf(searches[0]), /vector index[^]*Rows read: \d{1,3}\n/));
   assert.doesNotMatch(await planOf(searches[3]), /text index/);
   const search = "SELECT id FROM c.posts WHERE body @@ 'canary'";
   assert.doesNotMatch(await planOf(search), /text index/);

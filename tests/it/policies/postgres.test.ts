@@ -204,9 +204,8 @@ class Round {
     const ids = results.flatMap(({ message }) => /FL-\w+/.exec(message!) ?? []);
     for (const id of ids) {
       const sql = `SELECT status FROM system.jobs WHERE job_id = '${id}'`;
-      await eventually(
-        async () => assert.match(String((await post(this.clients.root, { sql })).results[0].rows), /completed|skipped/),
-        120_000,
+      await eventually(async () =>
+        assert.match(String((await post(this.clients.root, { sql })).results[0].rows), /completed|skipped/),
       );
     }
     seen.archived += ids.length;

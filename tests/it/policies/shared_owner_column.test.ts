@@ -21,14 +21,12 @@ const jobs = async () =>
     await root.rows("SELECT status, message, exception_trace FROM system.jobs WHERE job_type = 'user_cleanup'"),
   );
 const erased = (id: string) =>
-  eventually(
-    async () =>
-      assert.deepEqual(
-        await root.rows('SELECT done_at IS NOT NULL FROM system.erasures WHERE user_id = $1', [id]),
-        [[true]],
-        await jobs(),
-      ),
-    30_000,
+  eventually(async () =>
+    assert.deepEqual(
+      await root.rows('SELECT done_at IS NOT NULL FROM system.erasures WHERE user_id = $1', [id]),
+      [[true]],
+      await jobs(),
+    ),
   );
 async function erase(id: string): Promise<void> {
   await root.ok(`DROP USER '${id}' IMMEDIATELY`);

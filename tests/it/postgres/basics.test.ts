@@ -206,7 +206,6 @@ class Lane {
 
 test('random statements return the same results as in PostgreSQL', {
   skip: missing,
-  timeout: 600_000 + 300 * total,
 }, async () => {
   const random = seeded('postgres', 2026); // the seed is fixed; set KL_IT_SEED=random to generate other statements
   const all = Array.from({ length: lanes }, (_, i) => ({ name: `lane${i}`, random: new Random(random.int(2 ** 31)) }));

@@ -53,7 +53,7 @@ for (const [seed, state] of [
             !isCliff(ours, theirs),
             `${kind}: ${ours.rows} rows, PostgreSQL ${theirs.rows}\n${[withLiterals(s), ...ours.plan].join('\n')}`,
           );
-        }, 5000).catch((e) => cliffs.push(e.message));
+        }).catch((e) => cliffs.push(e.message));
       }
     }
     assert.equal(cliffs.length, 0, cliffs.join('\n\n'));

@@ -702,7 +702,7 @@ describe('the error catalog', { concurrency: false }, () => {
         assert.deepEqual(await tools.root.rows('SELECT id, v, n FROM e.t'), [[1, 'x', 1]], 'nothing was changed');
       });
     } else if (typeof trigger === 'function') {
-      test(name, { timeout: 60_000 }, () => trigger(tools));
+      test(name, () => trigger(tools));
     }
   }
   test('reports a malformed request body without a position', async () => {

@@ -139,7 +139,7 @@ test('results do not depend on statement order or plan cache size', {
   assert.deepEqual(faults.slice(0, 15), []);
 });
 
-test('a multi-row INSERT is equivalent to one INSERT per row', { timeout: 120_000 }, async () => {
+test('a multi-row INSERT is equivalent to one INSERT per row', async () => {
   const random = seeded('shapes of INSERT');
   const create = (t: string, c: Client) =>
     c.ok(

@@ -75,7 +75,7 @@ test('generated TypeScript types contain the enum labels', async () => {
 
 test('an enum type is replicated to every node of a cluster', async () => {
   const nodes = await startCluster();
-  await eventually(() => nodes[0].root().all('CREATE NAMESPACE IF NOT EXISTS up'), 30_000);
+  await eventually(() => nodes[0].root().all('CREATE NAMESPACE IF NOT EXISTS up'));
   await nodes[1].root().all(schema('all3'));
   for (const node of nodes) await eventually(() => assertEnumWorks(node.root(), 'all3'));
   await assertSameData(nodes);

@@ -286,7 +286,7 @@ test('a restore recovers foreign keys, runs no referential actions and creates n
 test('foreign keys and their actions are replicated to every node of a cluster', { list: 'test-long' }, async () => {
   const nodes = await startCluster();
   const [a, b, c] = nodes.map((n) => n.root());
-  await eventually(() => a.all('CREATE TABLE IF NOT EXISTS p (id INT PRIMARY KEY)'), 30_000);
+  await eventually(() => a.all('CREATE TABLE IF NOT EXISTS p (id INT PRIMARY KEY)'));
   await b.all('CREATE TABLE c (p INT REFERENCES p ON DELETE CASCADE)');
   await b.all('INSERT INTO p VALUES (1); INSERT INTO c VALUES (1)');
   await a.all('ALTER TABLE p RENAME TO parents');

@@ -57,7 +57,6 @@ async function checkIndex(table: string, index: string, column: string, client =
 for (const type of ['USER', 'SHARED']) {
   test(`${type}: indexes built during writes by 16 clients match the table`, {
     list: longIf(type === 'SHARED'),
-    timeout: 180_000,
   }, async () => {
     const table = `b.busy_${type.toLowerCase()}`;
     await root.message(`CREATE TABLE ${table} (id BIGINT PRIMARY KEY, u BIGINT, k TEXT) WITH (TYPE='${type}')`);

@@ -58,7 +58,7 @@ async function start(t: TestContext, type: string, config: Config = {}) {
 
   const assertMatches = async (column: string) => {
     const indexed = `SELECT ${column}, id FROM t ORDER BY ${column} LIMIT 1000000`;
-    await eventually(async () => assert.match(String(await root.rows(`EXPLAIN ${indexed}`)), /index by_/), 30_000);
+    await eventually(async () => assert.match(String(await root.rows(`EXPLAIN ${indexed}`)), /index by_/));
     const [found, all] = [await root.rows(indexed), await root.rows(`SELECT ${column}, id FROM t`)];
     assert.deepEqual(found.map(String).sort(), all.map(String).sort());
   };
@@ -71,7 +71,7 @@ async function start(t: TestContext, type: string, config: Config = {}) {
   return { server, root, staged, restart, duringWrites, assertMatches, assertIntact };
 }
 
-describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => {
+describe('a sorted index build', { concurrency: true }, () => {
   for (const type of ['USER', 'SHARED']) {
     test(`matches a ${type} table that is being changed and flushed`, {
       list: longIf(type === 'SHARED'),
@@ -84,7 +84,7 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
         await assertMatches('u');
         await assertMatches('k');
       }
-      await eventually(() => assert.deepEqual(staged(), []), 30_000);
+      await eventually(() => assert.deepEqual(staged(), []));
       await assertIntact();
     });
   }
@@ -94,7 +94,7 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
     for (const other of [ROWS - 1, 1]) {
       await root.ok(`UPDATE t SET u = ${other} WHERE id = ${ROWS}`);
       await root.fail('CREATE UNIQUE INDEX by_u ON t (u)', undefined, /could not create unique index/);
-      await eventually(() => assert.deepEqual(staged(), []), 30_000);
+      await eventually(() => assert.deepEqual(staged(), []));
     }
     await root.all(`UPDATE t SET u = NULL WHERE id > ${ROWS - 3}; CREATE UNIQUE INDEX by_u ON t (u)`);
     await assertMatches('u');

@@ -255,7 +255,7 @@ test('a user cannot bypass a DELETE trigger with TRUNCATE', async () => {
   }
 });
 
-test('the compilation of a routine is bounded', { timeout: 60_000 }, async () => {
+test('the compilation of a routine is bounded', async () => {
   const variables = Array.from({ length: 2001 }, (_, i) => `v${i} int;`).join('');
   await root.fail(`DO $$ DECLARE ${variables} BEGIN END $$`, undefined, /at most 2000 declarations/);
 

@@ -58,7 +58,7 @@ async function buildGraph(node: Server, client: Client, table: string): Promise<
     const path = graphs(node).find((path) => !before.includes(path) && !path.endsWith('.new'));
     assert.ok(path);
     return path;
-  }, 30_000);
+  });
 }
 
 for (const isEncrypted of [false, true]) {

@@ -346,7 +346,7 @@ for (const encrypted of [false, true]) {
     if (!encrypted) {
       assert.notDeepEqual(containing(entry), []);
       await root.ok("DROP USER 'ann' IMMEDIATELY");
-      await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 60_000);
+      await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
     }
     assert.deepEqual(containing(lexeme), []);
   });

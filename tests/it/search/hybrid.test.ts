@@ -66,7 +66,7 @@ async function agreement(where = ''): Promise<number> {
 
 test('an indexed HYBRID search returns the top rows of a scan and reads few others', async () => {
   // Retry, because the searches themselves trigger the indexing of the text.
-  await eventually(async () => assert.ok((await rowsRead('quick')) < 1500), 30_000);
+  await eventually(async () => assert.ok((await rowsRead('quick')) < 1500));
   assert.equal(await rowsRead('plain'), n);
   assert.ok((await agreement()) >= 0.95);
   assert.ok((await agreement('WHERE kind = 1')) >= 0.95);
@@ -101,6 +101,6 @@ test('HYBRID works on archived rows and after a restart', { list: 'test-long' },
   await flush(root, 'h.quick');
   assert.ok((await agreement()) >= 0.95);
   await server.restart();
-  await eventually(async () => assert.ok((await rowsRead('quick')) < 1500), 30_000);
+  await eventually(async () => assert.ok((await rowsRead('quick')) < 1500));
   assert.ok((await agreement('WHERE kind = 2')) >= 0.95);
 });

@@ -27,7 +27,7 @@ const reads = (where: string, rows: number) =>
   eventually(async () => {
     const plan = String(await server.root().rows(`EXPLAIN ANALYZE SELECT id FROM t WHERE ${where}`));
     assert.equal(Number(/Rows read: (\d+)/.exec(plan)?.[1]), rows, plan);
-  }, 60_000);
+  });
 
 for (const [kind, has] of Object.entries({
   GIN: (n: number) => `tags @> '[${n}]'`,

@@ -101,7 +101,7 @@ class Model {
   // Waits until the vector index's graph has caught up with the table. It is updated in the background after a search
   // encounters unindexed rows.
   async untilIndexed(): Promise<void> {
-    await eventually(async () => assert.ok((await this.rowsRead()) < 400), 30_000);
+    await eventually(async () => assert.ok((await this.rowsRead()) < 400));
   }
   async assertRecall(): Promise<void> {
     assert.ok((await this.recall()) >= 0.95);
@@ -213,7 +213,7 @@ test('deleted rows are skipped once, not by every search', { list: 'test-long' }
   await eventually(async () => {
     const text = await plan();
     assertTiming(Number(/Time: ([\d.]+) ms/.exec(text)![1]) < 5, text);
-  }, 30_000);
+  });
   await shared.assertRecall();
 });
 
@@ -260,7 +260,7 @@ test('a USER table has a graph for each user who has many rows', { pausesMoves: 
   const countFiles = () => server.nodes.flatMap((node) => files(node)).length;
   const before = countFiles();
   await server.root().ok("DROP USER 'ann' IMMEDIATELY");
-  await eventually(() => assert.equal(countFiles(), before - 1), 30_000);
+  await eventually(() => assert.equal(countFiles(), before - 1));
 });
 
 test('an index build that outlasts the statement timeout finishes in the background', {
@@ -288,7 +288,7 @@ test('SHOW CREATE TABLE includes the index, and dropping it removes its files', 
   await root.fail('ALTER TABLE v.own CREATE VECTOR INDEX kind', undefined, /'kind' is not EMBEDDING/);
   await root.fail('CREATE INDEX ON v.own (e)', undefined, /cannot be part of an index/);
   await root.message('DROP INDEX v.near');
-  await eventually(() => assert.deepEqual(files(), []), 30_000);
+  await eventually(() => assert.deepEqual(files(), []));
   assert.ok((await shared.recall()) === 1);
 });
 

@@ -48,7 +48,7 @@ test('a search that waits for a remote file does not block other searches', { ti
     assert.equal((await nearest(at)).length, 5);
     return proxy.reads - before;
   };
-  await eventually(async () => assert.equal(await reads('[0, 1, 0]'), 0), 60_000);
+  await eventually(async () => assert.equal(await reads('[0, 1, 0]'), 0));
   await evictCache();
   assert.ok((await reads('[1, 0, 0]')) > 0);
   await evictCache();

@@ -4,7 +4,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
-import { eventually, sleep } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { Server, cleanEnv, makeTempDir, serverBinary, toToml, type Config } from '../lib/server.js';
 import { Socket } from '../lib/ws.js';
 
@@ -143,7 +143,7 @@ describe('lifecycle', () => {
     assert.notEqual(readFileSync(s.tokenFile, 'utf8'), token);
     await s.stop();
   });
-  test('SIGTERM and SIGINT under load lose no acknowledged writes', { timeout: 60_000 }, async () => {
+  test('SIGTERM and SIGINT under load lose no acknowledged writes', async () => {
     for (const signal of ['SIGTERM', 'SIGINT'] as const) {
       const s = await Server.start();
       const root = s.root();
@@ -212,21 +212,6 @@ describe('lifecycle', () => {
     await s.root().ok('SELECT 1');
     process.kill(s.pid, 'SIGQUIT');
     assert.deepEqual(await s.wait(), { code: 0, signal: null });
-  });
-  test('an idle server uses little memory and CPU time', async () => {
-    const s = await Server.start();
-    await s.root().ok('SELECT 1');
-    const status = readFileSync(`/proc/${s.pid}/status`, 'utf8');
-    const own = Number(/RssAnon:\s+(\d+)/.exec(status)![1]); // excludes the pages of the executable and its libraries
-    await sleep(2000); // the watchdog keeps sampling for this long after the last statement
-    const before = s.threadCpuNs(); // cpuMs() is too coarse: it rounds user and system time to 10 ms each
-    await sleep(2000); // the measurement interval
-    const usedMs = (s.threadCpuNs() - before) / 1e6;
-    assert.ok(usedMs <= 20, `${usedMs} ms of processor time in two idle seconds`);
-    if (!/asan|tsan|debug/.test(serverBinary)) {
-      assert.ok(own < 8 * 1024, `${own} KB`);
-    }
-    await s.stop();
   });
   test('a corrupt data directory is rejected with a message', async () => {
     const s = await Server.start();

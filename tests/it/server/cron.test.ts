@@ -316,7 +316,7 @@ describe('jobs', { concurrency: true }, () => {
       const job = await schedule(own.root(), 'daily', SLOW_COMMAND, inTwoHours());
       clock.set(3 * 24 + 3); // the job misses four times
       const assertOneStart = async () => assert.equal((await own.root().rows('SELECT 1 FROM starts')).length, 1);
-      await eventually(assertOneStart, 60_000);
+      await eventually(assertOneStart);
       await own[halt]();
 
       clock.set(3 * 24 + 1.5); // before the latest time of the schedule
@@ -356,7 +356,7 @@ test('there are at most 1,000 jobs, which can all be due at once', { list: 'qual
   await assertState(root, "SELECT cron.schedule('* * * * *', 'SELECT 1')", '54000');
   clock.set(3);
   const runs = "SELECT count(*)::INT, count(DISTINCT jobid)::INT FROM cron.job_run_details WHERE status = 'succeeded'";
-  await eventually(async () => assert.deepEqual(await root.rows(runs), [[1000, 1000]]), 120_000);
+  await eventually(async () => assert.deepEqual(await root.rows(runs), [[1000, 1000]]));
 });
 
 test('a correction of the clock does not postpone a job', { list: 'qualify' }, async (t) => {

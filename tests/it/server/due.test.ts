@@ -40,7 +40,7 @@ const createWork = (client: Client) =>
 const untilDone = (server: Server) =>
   until(async () => [await archived(server.root(), 'd.aged'), await tombstones(server.root())], [1, 0]);
 
-describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
+describe('the due list', { concurrency: true }, () => {
   for (const fault of ['due.run:2!', 'due.finish:1!', 'flush.begin:1!']) {
     test(`a crash at ${fault} loses no work`, { list: longIf(fault !== 'due.run:2!') }, async (t) => {
       const { server, clock, restart } = await start(t, {}, fault);

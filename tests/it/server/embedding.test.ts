@@ -22,9 +22,7 @@ for (const [scenario, title] of Object.entries({
   fork: 'a forked child can exit, while the database is open and afterward',
   close: 'closing ends the calls of other threads, and keeps exactly the acknowledged writes',
 })) {
-  test(title, { list: longIf(scenario === 'reopen'), timeout: 200_000 }, () =>
-    assert.doesNotThrow(() => run(host, [scenario])),
-  );
+  test(title, { list: longIf(scenario === 'reopen') }, () => assert.doesNotThrow(() => run(host, [scenario])));
 }
 
 test('the library exports only its interface', () => {

@@ -188,7 +188,7 @@ for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected
     fixture.setTime(clock, expected.time);
     const nodes = await fixture.startNodes(dir, expected, { env: clock.env });
     killAfter(t, nodes);
-    await eventually(() => assertProbes(nodes[0], expected, expected.awaited!), 60_000);
+    await eventually(() => assertProbes(nodes[0], expected, expected.awaited!));
     await Promise.all(nodes.map((node) => node.stop()));
     assertConsistent(dir, expected);
   });

@@ -117,7 +117,7 @@ test('a key exchange that would stall the event loop is rejected', async () => {
   await assert.rejects(handshake({ minVersion: 'TLSv1.3', ecdhCurve: 'ffdhe8192' }), /handshake failure/);
 });
 
-test('a request is canceled if its client ends TLS but keeps the socket open', { timeout: 15_000 }, async () => {
+test('a request is canceled if its client ends TLS but keeps the socket open', async () => {
   await server.root().ok('CREATE TOPIC n.jobs');
   const tcp = connectTcp(server.port, '127.0.0.1');
   const withoutFin = new Duplex({ read() {}, write: (bytes, _, done) => void tcp.write(bytes, done) });

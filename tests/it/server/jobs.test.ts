@@ -82,7 +82,7 @@ describe('background jobs', { concurrency: false }, () => {
       const now = (await job(id))!;
       seen.add(now.progress);
       assert.deepEqual([now.status, now.next_try_at, now.progress], ['completed', null, null]);
-    }, 20_000);
+    });
     assert.ok(
       [...seen].every((x) => x === null || (Number(x) >= 0 && Number(x) <= 100)),
       String([...seen]),

@@ -9,7 +9,7 @@ import { eventually, scaled, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Socket } from '../lib/ws.js';
 
-test('the server shuts down cleanly under any load', { timeout: 180_000 }, async () => {
+test('the server shuts down cleanly under any load', async () => {
   const random = seeded('stop');
   const server = await Server.start(); // stop() throws unless the server exits with status 0
   const root = server.root();
@@ -66,7 +66,7 @@ async function postHalf(client: Client, path: string, type: string, begin: strin
   return [response.statusCode!, text];
 }
 
-test('pending requests get status 503 at shutdown', { timeout: 60_000 }, async () => {
+test('pending requests get status 503 at shutdown', async () => {
   const server = await Server.start();
   const root = server.root();
   await root.all(`CREATE NAMESPACE s; CREATE TOPIC s.news; CREATE TABLE s.t (id BIGINT PRIMARY KEY, f FILE);

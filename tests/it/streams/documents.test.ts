@@ -48,10 +48,8 @@ function open(user: Client, table: string, key = 1) {
 
 async function runJob(sql: string): Promise<void> {
   await root(sql);
-  await eventually(
-    async () =>
-      assert.deepEqual(await server.root().rows("SELECT * FROM system.jobs WHERE lower(status) <> 'completed'"), []),
-    30_000,
+  await eventually(async () =>
+    assert.deepEqual(await server.root().rows("SELECT * FROM system.jobs WHERE lower(status) <> 'completed'"), []),
   );
 }
 
@@ -228,7 +226,7 @@ test('erasure removes the documents that their owner had deleted, and no others'
   await runJob("DROP USER 'lee' IMMEDIATELY");
   // An id is rejected as long as its content exists.
   const insert = (i: number) => ben.ok(`INSERT INTO d.team VALUES (${20 + i}, 'ben', NULL, '${ids[i]}')`);
-  await eventually(() => insert(0), 30_000);
+  await eventually(() => insert(0));
   await insert(1);
   await assert.rejects(insert(2), /another document/);
 });
@@ -286,7 +284,7 @@ test('archiving, crashes, backups, exports and erasure cover documents', async (
     const [job] = await kim.objects('SHOW EXPORT');
     assert.equal(job.status, 'completed');
     return new URL(job.download_url as string, server.url);
-  }, 30_000);
+  });
   const zip = await fetch(url, { headers: { authorization: `Bearer ${kim.token}` } });
   const exported = [...unzip(Buffer.from(await zip.arrayBuffer()))].filter(([name]) => name.startsWith('documents/'));
   assert.deepEqual(
@@ -303,7 +301,7 @@ test('archiving, crashes, backups, exports and erasure cover documents', async (
   // An id is accepted in a new row only if its content no longer exists.
   const [[ownId]] = await kim.rows('SELECT content FROM d.own');
   await runJob("DROP USER 'kim' IMMEDIATELY");
-  const next = await eventually(() => server.recreateUser('kim'), 30_000);
+  const next = await eventually(() => server.recreateUser('kim'));
   await next.all(`INSERT INTO d.own (id, content) VALUES (1, '${ownId}');
     INSERT INTO d.team VALUES (4, 'kim', NULL, '${ids[0]}'), (5, 'kim', NULL, '${ids[1]}')`);
   for (const doc of [open(next, 'd.own'), open(next, 'd.team', 4), open(next, 'd.team', 5)]) {

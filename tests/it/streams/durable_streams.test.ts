@@ -190,15 +190,11 @@ describe('streams of users and agents', () => {
   test('closing a stream updates an archived row', async () => {
     await annSql.ok("INSERT INTO chat.replies VALUES (9, 'assistant', 'old')");
     await server.root().ok('STORAGE FLUSH TABLE chat.replies');
-    await eventually(
-      async () =>
-        assert.notEqual(
-          await server
-            .root()
-            .value("SELECT count(*) FROM system.jobs WHERE job_type = 'flush' AND status = 'completed'"),
-          '0',
-        ),
-      30_000,
+    await eventually(async () =>
+      assert.notEqual(
+        await server.root().value("SELECT count(*) FROM system.jobs WHERE job_type = 'flush' AND status = 'completed'"),
+        '0',
+      ),
     );
     await ann.create('into/chat.replies/body/9', 'new', CLOSE);
     assert.equal(await annSql.value('SELECT body FROM chat.replies WHERE id = 9'), 'new');
@@ -314,7 +310,7 @@ describe('streams of users and agents', () => {
       const [job] = await kimSql.objects('SHOW EXPORT');
       assert.equal(job.status, 'completed');
       return new URL(job.download_url as string, server.url);
-    }, 30_000);
+    });
     const zip = await fetch(url, { headers: { authorization: `Bearer ${kim.token}` } });
     const files = unzip(Buffer.from(await zip.arrayBuffer()));
     assert.deepEqual(JSON.parse(String(files.get('manifest.json'))).streams, [
@@ -324,7 +320,7 @@ describe('streams of users and agents', () => {
     assert.deepEqual([files.get('streams/1.txt'), files.get('streams/2.json')].map(String), ['some words', '[1,2]']);
 
     await server.root().ok("DROP USER 'kim' IMMEDIATELY");
-    const nextSql = await eventually(() => server.recreateUser('kim'), 30_000);
+    const nextSql = await eventually(() => server.recreateUser('kim'));
     const next = new Streams(server, nextSql.token);
     await next.expect(404, 'GET', 'a/text');
     assert.deepEqual(await nextSql.rows('SELECT path FROM system.streams'), []);
@@ -419,7 +415,7 @@ test('limits apply per user, and a stalled reader is disconnected', { list: 'tes
   assert.equal(reader.text, 'fine');
 
   // Succeeds once the stalled reader no longer counts against max_user_readers.
-  waiting.push(await eventually(() => mallory.follow('two'), 30_000));
+  waiting.push(await eventually(() => mallory.follow('two')));
   await Promise.all(waiting.map((one) => one.cancel()));
   await eventually(() => mallory.follow('two'));
   await mallory.expect(204, 'DELETE', 'large');

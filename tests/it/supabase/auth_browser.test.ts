@@ -54,7 +54,7 @@ test('a page confirms, recovers and logs in with a magic link and a provider', a
   const call = async (method: string, argument?: unknown) =>
     assert.ifError(await page.evaluate(`auth.${method}(${JSON.stringify(argument)}).then((r) => r.error?.message)`));
   const openMail = async (index: number) =>
-    await page.goto(await eventually(() => /^http\S+/m.exec(received[index].text)![0], 30_000));
+    await page.goto(await eventually(() => /^http\S+/m.exec(received[index].text)![0]));
 
   const email = 'ann@example.org';
   await call('signUp', { email, password });
@@ -75,7 +75,7 @@ test('a page confirms, recovers and logs in with a magic link and a provider', a
   await call('signOut');
 
   await call('signInWithOtp', { email: 'dan@example.org' });
-  const token = await eventually(() => /^\d{8}$/m.exec(received[3].text)![0], 30_000);
+  const token = await eventually(() => /^\d{8}$/m.exec(received[3].text)![0]);
   await call('verifyOtp', { type: 'email', email: 'dan@example.org', token });
   await page.getByText('SIGNED_IN dan@example.org').waitFor();
   await call('signOut');
@@ -90,7 +90,7 @@ test('a page confirms, recovers and logs in with a magic link and a provider', a
   const eve = { email: 'eve@example.org', password };
   await server.root().ok(`CREATE USER '${randomUUID()}' PASSWORD '${password}' EMAIL '${eve.email}' EMAIL UNPROVED`);
   await ok(connect(server).auth.signInWithOtp({ email: eve.email }));
-  const link = await eventually(() => /^http\S+/m.exec(received[4].text)![0], 30_000);
+  const link = await eventually(() => /^http\S+/m.exec(received[4].text)![0]);
   assert.deepEqual(
     received.map(({ text }) => text.includes("removes the account's password")),
     [false, false, false, false, true],

@@ -49,7 +49,7 @@ async function move(root: Client, user: Client, group: number): Promise<void> {
   await eventually(async () => {
     await root.sql(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`);
     assert.equal(await groupOf(root, user.user), group);
-  }, 60_000);
+  });
 }
 
 const versionsOf = (channel: Channel) =>

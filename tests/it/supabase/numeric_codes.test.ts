@@ -267,7 +267,7 @@ test('codes expire, and guesses outlast right codes, crashes and erasures', asyn
   await ok(guess(server, email, code));
   const erased = await request(server, email);
   await server.root().ok(`DROP USER '${id}' IMMEDIATELY`);
-  await eventually(async () => assert.deepEqual(await mailsTo(server, email), []), 30_000);
+  await eventually(async () => assert.deepEqual(await mailsTo(server, email), []));
   await isWrong(server, email, erased);
   await isWrong(server, email, erased);
   await isBlocked(server, email, erased);

@@ -122,6 +122,6 @@ test('a presence expires only if its node fails', { list: 'qualify' }, () =>
     await ben.channel.track({ at: 'leader' });
     await ada.channel.track({ at: 'follower' });
     await nodes.shift()!.kill();
-    await eventually(() => assert.deepEqual([ben.left, ben.online()], [['ada'], ['ben leader']]), 45_000);
+    await eventually(() => assert.deepEqual([ben.left, ben.online()], [['ada'], ['ben leader']]));
   }),
 );

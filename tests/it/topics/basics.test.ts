@@ -473,5 +473,5 @@ test('messages have an actor and a cause, and a source selects its causes', asyn
   assert.deepEqual(await read('placed'), ['1 null write', '2 backend write', '3 backend write', '4 null null']);
   assert.deepEqual(await read('mirror'), ['1 null write', '1 null undo', '2 backend write']);
   await root.ok('DROP USER backend IMMEDIATELY');
-  await eventually(async () => assert.equal((await read('placed'))[1], '2 null write'), 60_000);
+  await eventually(async () => assert.equal((await read('placed'))[1], '2 null write'));
 });

@@ -162,7 +162,7 @@ async function check(): Promise<void> {
   short.forEach((m, i) => assert.equal(Number(m.offset), Number(short[0].offset) + i, 'CLEAR leaves no gap'));
 }
 
-test(`topic messages stay consistent across ${kills} crashes`, { timeout: 900_000 }, async () => {
+test(`topic messages stay consistent across ${kills} crashes`, async () => {
   // A kill can come before any write has committed, so the required number of messages may need more rounds.
   const tooFew = () => next.reduce((a, b) => a + b) <= 20 * kills;
   for (let kill = 1; kill <= kills || (tooFew() && kill <= kills + 20); kill++) {
@@ -199,7 +199,7 @@ test(`topic messages stay consistent across ${kills} crashes`, { timeout: 900_00
     await eventually(async () => {
       await consume(group, 'a', true);
       assert.equal(await countUnacknowledged(group), 0, group);
-    }, 30_000);
+    });
   }
   const answers = (await root.rows('SELECT part, place FROM c.answers')).map(([p, o]) => `${p}:${o}`);
   const messages = next.reduce((a, b) => a + b);

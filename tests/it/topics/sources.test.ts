@@ -137,7 +137,7 @@ test("erasing a user removes the user's messages", async () => {
     'a restored user keeps all messages',
   );
   await root.ok("DROP USER 'eve' IMMEDIATELY");
-  await eventually(async () => assert.ok(!(await all()).some((m) => m.user_id === 'eve')), 30_000);
+  await eventually(async () => assert.ok(!(await all()).some((m) => m.user_id === 'eve')));
 });
 
 test('a restored table remains a source of the topics of the table that it replaces', {

@@ -55,13 +55,13 @@ test('CLEAR, retention and DROP release disk space', async () => {
     const previous = full;
     full = diskMB();
     assert.ok(full > 25 && full === previous, `${full} MB, and the rest in memory`);
-  }, 20_000);
+  });
   await root.ok('CLEAR TOPIC s.cleared');
-  await eventually(() => assert.ok(diskMB() < full - 10, `${diskMB()} of ${full} MB after CLEAR`), 20_000);
+  await eventually(() => assert.ok(diskMB() < full - 10, `${diskMB()} of ${full} MB after CLEAR`));
   await root.ok(`ALTER TOPIC s.limited SET (retention_bytes = ${2 * MB})`);
   // DROP TOPIC also triggers retention, which otherwise can take up to a minute to run.
   await root.ok('DROP TOPIC s.dropped');
-  await eventually(() => assert.ok(diskMB() < 5, `${diskMB()} MB at the end`), 20_000);
+  await eventually(() => assert.ok(diskMB() < 5, `${diskMB()} MB at the end`));
   const [{ messages }] = await root.objects("SELECT messages FROM system.topics WHERE topic_id = 's.limited'");
   assert.ok(Number(messages) > 0 && Number(messages) < 5, String(messages));
 });
@@ -95,7 +95,7 @@ test(`memory stays flat under ${seconds} seconds of load`, {
   };
   const work = [writer(), writer(), ...['a', 'b'].flatMap((group) => [consumer(group, '1'), consumer(group, '2')])];
   // Wait until buffers and caches have warmed up.
-  await eventually(() => assert.ok(written > 15_000 && consumed > 0, `${written} rows`), 60_000);
+  await eventually(() => assert.ok(written > 15_000 && consumed > 0, `${written} rows`));
   const samples: number[] = [];
   for (let i = 0; i < 10; i++) {
     await sleep(seconds * 100); // sampling interval

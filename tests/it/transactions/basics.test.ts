@@ -267,7 +267,7 @@ test('after kill -9, a transaction is in both tables or in neither', { singleGro
         }
       }
     });
-    await eventually(() => assert.ok(acked.size > 40 * (round + 1)), 30_000);
+    await eventually(() => assert.ok(acked.size > 40 * (round + 1)));
     await sleep(random.range(50, 400));
     await server.kill();
     alive = false;

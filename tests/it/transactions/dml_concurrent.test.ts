@@ -37,7 +37,6 @@ const setups: [string, Config][] = [
 for (const [name, config] of setups) {
   test(name, {
     list: longIf(!name.endsWith('three writers')),
-    timeout: 120_000,
   }, async () => {
     const server = await Server.start({ config });
     servers.push(server);

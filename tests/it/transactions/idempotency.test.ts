@@ -168,7 +168,7 @@ test('concurrent requests with the same key run once', async () => {
   }
 });
 
-test('each request runs exactly once across kill -9', { timeout: 60_000 }, async () => {
+test('each request runs exactly once across kill -9', async () => {
   let n = 0;
   for (let round = 0; round < scaled(2); round++) {
     const acked = new Map<number, unknown>();
@@ -288,12 +288,10 @@ test("an erasure deletes the stored responses that contain the user's rows", {
   await send(root, 'e1', `EXECUTE AS USER 'eve' (INSERT INTO i.mine (text) VALUES ('${word}') RETURNING text)`);
   assert.notDeepEqual(filesWithWord(), []);
   await root.ok("DROP USER 'eve' IMMEDIATELY");
-  await eventually(
-    async () =>
-      assert.deepEqual(await root.rows("SELECT status FROM system.jobs WHERE job_type = 'user_cleanup'"), [
-        ['completed'],
-      ]),
-    30_000,
+  await eventually(async () =>
+    assert.deepEqual(await root.rows("SELECT status FROM system.jobs WHERE job_type = 'user_cleanup'"), [
+      ['completed'],
+    ]),
   );
   assert.deepEqual(filesWithWord(), []);
 });

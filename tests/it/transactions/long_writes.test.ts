@@ -46,10 +46,7 @@ test('concurrent writers and subscribers lose no change during a long write', { 
   assert.equal(expected.length, 2 * rows + 20);
   for (const copy of [early, ...late]) {
     const isUpdated = () => [...copy.rows.values()].every(({ id, v }) => Number(id) < 0 || Number(id) === v);
-    await eventually(
-      () => assert.ok(isUpdated() && isDeepStrictEqual(copy.snapshot(), expected), 'the copy differs'),
-      30_000,
-    );
+    await eventually(() => assert.ok(isUpdated() && isDeepStrictEqual(copy.snapshot(), expected), 'the copy differs'));
     copy.disconnect();
   }
 });
@@ -84,7 +81,7 @@ test('changes of long and short writes are delivered in _seq order', async () =>
     await sleep(5); // spreads the short writes over the duration of the long one
   }
   await Promise.all(all);
-  await eventually(() => assert.equal(seen, few + 50), 30_000);
+  await eventually(() => assert.equal(seen, few + 50));
   assert.ok(ordered);
   await socket.close();
 });
@@ -219,9 +216,8 @@ test('a write in progress for an erased user does not reach a new user with the 
   await waitUntilRunning(root, 'own');
   await waitUntilRunning(root, 'given');
   await root.message('DROP USER heir IMMEDIATELY');
-  await eventually(
-    async () => assert.ok((await root.objects("SELECT * FROM system.erasures WHERE user_id = 'heir'")).at(-1)?.done_at),
-    30_000,
+  await eventually(async () =>
+    assert.ok((await root.objects("SELECT * FROM system.erasures WHERE user_id = 'heir'")).at(-1)?.done_at),
   );
   const heir = await server.recreateUser('heir');
   await heir.ok("INSERT INTO w.own VALUES (1, 'b')");
@@ -334,7 +330,7 @@ test('a user with read-only access to a table never blocks its writers', { list:
         SELECT count(*) FROM generate_series(1, 500000);
         INSERT INTO w.notes VALUES (1) ON CONFLICT DO NOTHING; COMMIT`);
       assert.equal(reply.error?.sqlstate, '40001');
-    }, 30_000);
+    });
   } finally {
     ended = true;
     await writer;

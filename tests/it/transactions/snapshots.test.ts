@@ -153,7 +153,7 @@ test("erasures delete their rows, end users' snapshots, and wait for those of ad
 
   for (const user of ['eve', 'fay']) {
     await root.message(`DROP USER ${user} IMMEDIATELY`);
-    await eventually(async () => assert.ok(!(await root.rows(authors)).flat().includes(user)), 30_000);
+    await eventually(async () => assert.ok(!(await root.rows(authors)).flat().includes(user)));
   }
   await untrusted.fails(authors, '72000');
   assert.equal(String(await dump.rows(authors)), 'eve,fay');
@@ -162,7 +162,7 @@ test("erasures delete their rows, end users' snapshots, and wait for those of ad
   await undeclared.all(`${total}; ${pay}; COMMIT`);
   assert.equal(await receipts(root), 0);
   dump.close();
-  await eventually(async () => assert.equal(await receipts(root), 2), 30_000);
+  await eventually(async () => assert.equal(await receipts(root), 2));
 });
 
 test('an erasure waits for snapshots and cursors only for the maximum age', async (t) => {
@@ -175,7 +175,7 @@ test('an erasure waits for snapshots and cursors only for the maximum age', asyn
   await idle.rows(authors);
   const snapshot = await OpenTransaction.begin(own.root(), `BEGIN READ ONLY; ${authors}`);
   await own.root().message('DROP USER eve IMMEDIATELY');
-  await eventually(async () => assert.equal(await receipts(own.root()), 1), 30_000);
+  await eventually(async () => assert.equal(await receipts(own.root()), 1));
   assert.match(String((await holder.next())?.body), /57P01.*erased user/);
   await snapshot.fails(authors, '72000');
   assert.equal(String(await idle.rows(authors)), 'fay');

@@ -412,7 +412,7 @@ const transactions: Record<string, (wrap: (sql: string) => string, cell: Cell) =
 
 /** Runs `body` with a cell whose holder has no lock, and asserts that the waiter's row is unchanged afterward. */
 function testTransaction(name: string, body: (cell: Cell) => Promise<void>): void {
-  test(name, { pausesMoves: true, timeout: 2 * PATIENCE_MS }, async (t) => {
+  test(name, { pausesMoves: true }, async (t) => {
     const cell = new Cell('table', statements['a write']);
     t.after(() => armRunning(nodes, []).finally(() => cell.close()));
     await cell.open();

@@ -34,18 +34,16 @@ async function start(t: TestContext) {
   const commits = async () =>
     Number(await root.value(`SELECT metric_value FROM system.stats WHERE metric_name = 'commits_total'`));
   const untilCleaned = (count: number) =>
-    eventually(
-      async () =>
-        assert.equal(
-          await root.value(`SELECT count(*)::int FROM system.jobs WHERE job_type = 'cleanup' AND status = 'completed'`),
-          count,
-        ),
-      30_000,
+    eventually(async () =>
+      assert.equal(
+        await root.value(`SELECT count(*)::int FROM system.jobs WHERE job_type = 'cleanup' AND status = 'completed'`),
+        count,
+      ),
     );
   return { server, root, restart, crash, commits, untilCleaned };
 }
 
-describe('jobs over all partitions', { concurrency: true, timeout: 120_000 }, () => {
+describe('jobs over all partitions', { concurrency: true }, () => {
   test('share commits between users, and have no default time limit', async (t) => {
     const { server, root, restart, commits, untilCleaned } = await start(t);
     const before = await commits();
@@ -56,8 +54,8 @@ describe('jobs over all partitions', { concurrency: true, timeout: 120_000 }, ()
     await root.all('CREATE USER TABLE big (v INT); INSERT INTO big SELECT i FROM generate_series(1, 50000) g(i)');
     server.configure({ 'execution.statement_timeout_ms': 1 });
     await restart();
-    await eventually(() => root.ok('CREATE INDEX ON big (v)'), 10_000); // binding still has the time limit
-    await eventually(() => root.ok('ALTER TABLE big ADD CHECK (v > 0)'), 10_000);
+    await eventually(() => root.ok('CREATE INDEX ON big (v)')); // binding still has the time limit
+    await eventually(() => root.ok('ALTER TABLE big ADD CHECK (v > 0)'));
     await assert.rejects(root.all('SET statement_timeout = 1; CREATE UNIQUE INDEX ON big (v)'));
   });
 
@@ -74,7 +72,7 @@ describe('jobs over all partitions', { concurrency: true, timeout: 120_000 }, ()
       const query = 'SELECT id FROM m WHERE v = 2';
       await crash(fault, 'CREATE INDEX by_v ON m (v)');
       await restart('walk.commit:7!'); // starting over would need a commit for each of the eight shards
-      await eventually(async () => assert.match(String(await root.rows(`EXPLAIN ${query}`)), /by_v/), 30_000);
+      await eventually(async () => assert.match(String(await root.rows(`EXPLAIN ${query}`)), /by_v/));
       for (const name of names) assert.deepEqual(await root.rows(`EXECUTE AS USER '${name}' (${query})`), [[2]]);
       await crash(fault, 'DROP TABLE m');
       await restart();

@@ -383,7 +383,7 @@ for (const end of ['kill', 'stop'] as const) {
     await fill;
     await server.start();
     root = server.root();
-    await eventually(() => root.ok(drop), 60_000);
+    await eventually(() => root.ok(drop));
     assert.equal(await count(`${t} WHERE n = 1 AND copy = _user || '.' || id || '!?'`), 600);
     assert.equal(await count(`(SELECT DISTINCT at FROM ${t}) times`), 1);
   });

@@ -209,8 +209,8 @@ test('an erasure deletes the versions of a user in another group', { list: 'test
   await root.ok("CREATE USER TABLE notes (id INT PRIMARY KEY, scan FILE) WITH (STORAGE_ID = 'cold')");
   for (const [id, outstanding] of Object.entries({ ann: null, bob: 'cold' })) {
     const user = through(one, await zero.createUser(id));
-    await eventually(async () => root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, id)} TO GROUP 1`), 30_000);
-    await eventually(() => uploadOk(user, "INSERT INTO notes VALUES (1, FILE('a'))", { a: 'text' }), 30_000);
+    await eventually(async () => root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, id)} TO GROUP 1`));
+    await eventually(() => uploadOk(user, "INSERT INTO notes VALUES (1, FILE('a'))", { a: 'text' }));
     store.versions.mayDelete = outstanding === null;
     assert.equal(await outstandingAfterErasure(root, id), outstanding);
     assert.equal(store.versions.below(`cold/user/${id}/`).length === 0, outstanding === null);

@@ -66,16 +66,14 @@ async function fillWords(client: Client): Promise<Canary> {
 const receipts = (root: Client, user: string) =>
   root.objects(`SELECT * FROM system.erasures WHERE user_id = '${user}' ORDER BY requested_at`);
 async function waitForErasure(root: Client, user: string): Promise<void> {
-  await eventually(
-    async () =>
-      assert.ok(
-        (await receipts(root, user)).at(-1)?.done_at,
-        JSON.stringify([
-          await receipts(root, user),
-          await root.rows("SELECT * FROM system.jobs WHERE job_type = 'user_cleanup'"),
-        ]),
-      ),
-    60_000,
+  await eventually(async () =>
+    assert.ok(
+      (await receipts(root, user)).at(-1)?.done_at,
+      JSON.stringify([
+        await receipts(root, user),
+        await root.rows("SELECT * FROM system.jobs WHERE job_type = 'user_cleanup'"),
+      ]),
+    ),
   );
 }
 async function login(server: Server, user: string): Promise<number> {
@@ -283,7 +281,7 @@ describe('erasure with an unreachable storage', {
     assert.equal(await client.value('SELECT word FROM e.away'), remote.word); // caches a local copy of the segment
     await proxy.inject({ kind: 'refuse' });
     await root.ok(`DROP USER '${user}' IMMEDIATELY`);
-    await eventually(async () => assert.equal((await receipts(root, user))[0].outstanding, 'far'), 60_000);
+    await eventually(async () => assert.equal((await receipts(root, user))[0].outstanding, 'far'));
     for (const c of [...canaries, remote]) {
       assert.deepEqual(filesWithCanary(server.dataDir, c), []);
     }

@@ -206,10 +206,7 @@ test('an erasure deletes the files of dropped columns, and the vectors of expire
   await root.all(`CREATE INDEX ON c.notes USING hnsw (v vector_l2_ops); DELETE FROM c.notes WHERE author IS NOT NULL;
     ALTER TABLE c.posts DROP COLUMN doc`);
   clock.set(2);
-  await eventually(
-    async () => assert.deepEqual(await root.rows('SELECT 1 FROM c.notes WHERE _deleted = TRUE'), []),
-    90_000,
-  );
+  await eventually(async () => assert.deepEqual(await root.rows('SELECT 1 FROM c.notes WHERE _deleted = TRUE'), []));
   await erase(root, ann);
   assert.deepEqual(filesWithMarker([server.dataDir]), []);
 });
@@ -230,7 +227,7 @@ test('an erasure purges the messages of expired rows that it would have deleted'
   await clock.advanceTo(2, server);
   for (const table of ['c.chats', 'c.replies']) {
     const tombstones = () => root.rows(`SELECT id FROM ${table} WHERE _deleted = TRUE`);
-    await eventually(async () => assert.deepEqual(await tombstones(), []), 90_000);
+    await eventually(async () => assert.deepEqual(await tombstones(), []));
   }
   const words = async () => String(await messages(root, 'c.log')).match(new RegExp(`${marker}|${control}`, 'g'));
   assert.deepEqual((await words())?.sort(), [marker, control].sort());
@@ -359,7 +356,7 @@ test('an erasure removes the rows of a table that was dropped while the job queu
   await root.ok('DROP NAMESPACE c CASCADE');
 
   const unfinished = 'SELECT count(*)::int FROM system.jobs WHERE finished_at IS NULL';
-  await eventually(async () => assert.equal(await root.value(unfinished), 0), 120_000);
+  await eventually(async () => assert.equal(await root.value(unfinished), 0));
   await erase(root, 'ann');
   assert.deepEqual(filesWithMarker([server.dataDir]), []);
 });

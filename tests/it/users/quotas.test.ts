@@ -336,7 +336,7 @@ test('a new leader enforces the usage that the old one counted', { list: 'test-l
   await guest.all(`${insert('notes', 1, 30)}; ${insert('board', 1, 30)}`);
   await leader.kill();
   await findLeader(others);
-  await eventually(() => guest.fail(insert('notes', 2, 60), QUOTA), 30_000);
+  await eventually(() => guest.fail(insert('notes', 2, 60), QUOTA));
   assert.equal(await kb(guest), 60);
   await clientOf(others[1], session).fail(insert('rated', 12, 0), QUOTA, /4 are used/);
 });

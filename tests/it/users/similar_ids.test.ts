@@ -66,7 +66,7 @@ test('distinct ids have distinct directories, whatever a storage ignores', async
   for (const id of ids.slice(1)) {
     await server.root().ok(`DROP USER '${id}' IMMEDIATELY`);
   }
-  await eventually(() => assert.deepEqual(readdirSync(join(dir, 'user')), ['ann']), 90_000);
+  await eventually(() => assert.deepEqual(readdirSync(join(dir, 'user')), ['ann']));
 });
 
 const pairs = { Azure: ['acme inc', 'acme inc.'], 'a disk': ['ann', 'Ann'], 'a Unicode disk': ['weiss', 'wei\u00df'] };
