@@ -192,7 +192,7 @@ const from = performance.now();
 const remove = "DELETE FROM t.members WHERE user_id = 'u1' AND room = 20000";
 const [during] = await Promise.all([otherUserInserts(), root.ok(remove)]);
 socket.send({ type: 'sync', id: 1 });
-await socket.find((m) => m.type === 'synced', 0, 60_000);
+await socket.find((m) => m.type === 'synced');
 console.log('removing a member who subscribes to a room of 100,000 messages');
 show(`  until ${deleted} deletions have arrived`, `${(last - from).toFixed(0).padStart(6)} ms`);
 for (const [when, times] of Object.entries({ before: quiet, meanwhile: during })) {

@@ -260,7 +260,7 @@ const connections: Record<string, Kind<Connection>> = {
         const url = `/v1/streams/${path}?writer=backend&live=long-poll&offset=${offset}`;
         const subscription_id = `r${++n}`;
         socket.send({ type: 'read_stream', subscription_id, url, token: user.token });
-        const page = await socket.find((m) => m.subscription_id === subscription_id, 0, 60_000);
+        const page = await socket.find((m) => m.subscription_id === subscription_id);
         offset = (page.headers as Record<string, string>)['stream-next-offset'];
         return (page.status as number) < 300 ? atob((page.data as string) ?? '') : undefined;
       });

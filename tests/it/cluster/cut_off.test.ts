@@ -127,7 +127,7 @@ for (const [name, [choose, cut]] of Object.entries(partitions)) {
     const sockets = await Promise.all(nodes.map(subscribe));
     const node = choose();
     cut(idOf(node));
-    assert.equal((await sockets[nodes.indexOf(node)].waitClosed(8000)).code, 1013);
+    assert.equal((await sockets[nodes.indexOf(node)].waitClosed()).code, 1013);
     assert.equal(await readiness(node), 'no_leader');
     for (const socket of sockets.filter((_, i) => nodes[i] !== node)) {
       await socket.sync();

@@ -112,7 +112,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
     const acknowledge = async () => {
       await eventually(() => assert.equal(received.length, sent));
       socket.send({ type: 'ack', id: 'w', upto_offset: sent - 1 });
-      await socket.find((m) => m.type === 'ack_done' && m.acknowledged_offset === sent - 1, 0, 30_000);
+      await socket.find((m) => m.type === 'ack_done' && m.acknowledged_offset === sent - 1);
     };
     const transferLeadership = (node: Server) =>
       eventually(async () => {
@@ -153,7 +153,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
       ALTER TOPIC q.acts ADD SOURCE q.acted ON INSERT; EXECUTE AS USER 'subject' (INSERT INTO q.acted VALUES (1))`);
     const socket = await Socket.open(at(home));
     socket.send({ type: 'consume', consume: { id: 'w', topic_id: 'q.acts', group_id: 'g', start: 'Earliest' } });
-    const { messages } = await socket.find((m) => m.type === 'topic_messages', 0, 30_000);
+    const { messages } = await socket.find((m) => m.type === 'topic_messages');
     assert.match(JSON.stringify(messages), /"actor":"root","cause":"write"/);
     await socket.close();
   });

@@ -209,7 +209,7 @@ const endSession = (end: (cell: Cell, login: Client) => Promise<unknown>): Actio
       cross: () => end(cell, login),
       async check() {
         await atEachNode(login, async (user) => assert.equal((await user.sql('SELECT 1')).http, 401));
-        await Promise.all(sockets.map((socket) => socket.waitClosed(PATIENCE_MS)));
+        await Promise.all(sockets.map((socket) => socket.waitClosed()));
       },
     };
   },

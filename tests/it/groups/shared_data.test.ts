@@ -14,7 +14,7 @@ import { Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
 let cluster: Sharded, zero: Server, root: Client, ann: Client, admin: Client;
-const receive = (socket: Socket, text: RegExp) => socket.find((m) => text.test(JSON.stringify(m)), 0, 30_000);
+const receive = (socket: Socket, text: RegExp) => socket.find((m) => text.test(JSON.stringify(m)));
 
 async function subscribe(client: Client, sql: string, options = {}): Promise<Socket> {
   const socket = await Socket.open(client);

@@ -166,14 +166,14 @@ export class Raw {
     messages.forEach((m) => assertDescribed(m, 'ServerMessage'));
     return messages;
   }
-  async message(match: (m: Message) => boolean, ms = 5000): Promise<Message> {
+  async message(match: (m: Message) => boolean): Promise<Message> {
     return await eventually(() => {
       const found = this.messages().find(match);
       assert.ok(found, `no message matches ${match}; received ${JSON.stringify(this.messages())}`);
       return found;
-    }, ms);
+    });
   }
-  async frame(opcode: number, ms = 5000): Promise<Frame> {
+  async frame(opcode: number): Promise<Frame> {
     return await eventually(() => {
       const found = this.frames.find((f) => f.op === opcode);
       assert.ok(
@@ -182,17 +182,17 @@ export class Raw {
           JSON.stringify(this.frames.map((f) => [f.op, f.payload.toString().slice(0, 100)])),
       );
       return found;
-    }, ms);
+    });
   }
   // Waits for the server's close frame, and returns its code (1005 if it has none) and reason.
-  async closeFrame(ms = 5000): Promise<{ code: number; reason: string }> {
-    const { payload } = await this.frame(op.close, ms);
+  async closeFrame(): Promise<{ code: number; reason: string }> {
+    const { payload } = await this.frame(op.close);
     return { code: payload.length >= 2 ? payload.readUInt16BE(0) : 1005, reason: payload.subarray(2).toString() };
   }
   // Asserts that the server sends a close frame with one of `codes`, and disconnects after the client's close frame.
   // Returns the close reason.
-  async closes(codes: number[], ms = 5000): Promise<string> {
-    const { code, reason } = await this.closeFrame(ms);
+  async closes(codes: number[]): Promise<string> {
+    const { code, reason } = await this.closeFrame();
     assert.ok(codes.includes(code), `close code ${code} (${reason}), expected ${codes}`);
     this.send(op.close, closePayload(code));
     await eventually(() => assert.ok(this.ended, 'the connection is still open'));

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import type { Client } from './http.js';
+import { PATIENCE_MS } from './random.js';
 import { soon, untilConnector } from './webhooks.js';
 
 export interface Message {
@@ -20,7 +21,10 @@ export class Kafka {
   address = '';
 
   async kcat(args: string[], input = ''): Promise<string> {
-    const run = promisify(execFile)('kcat', ['-b', this.address, ...args], { maxBuffer: 1 << 28, timeout: 120_000 });
+    const run = promisify(execFile)('kcat', ['-b', this.address, ...args], {
+      maxBuffer: 1 << 28,
+      timeout: PATIENCE_MS,
+    });
     run.child.stdin!.end(input || undefined);
     return (await run).stdout;
   }

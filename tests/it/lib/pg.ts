@@ -1,5 +1,6 @@
 // Runs PostgreSQL as a reference for comparisons: a private instance of version 15 in a temporary directory.
 // The client connects over a Unix socket and uses only the simple query protocol.
+import assert from 'node:assert/strict';
 import { execFileSync, spawn, type ChildProcess, type SpawnSyncOptions } from 'node:child_process';
 import {
   chownSync,
@@ -14,7 +15,7 @@ import {
 } from 'node:fs';
 import { createConnection, type Socket } from 'node:net';
 import { dirname, join } from 'node:path';
-import { sleep } from './random.js';
+import { eventually, PATIENCE_MS } from './random.js';
 import { build } from './server.js';
 
 // KalamDB follows version 15. If the system has another one, scripts/setup.sh unpacks that version into build/deps.
@@ -227,7 +228,7 @@ export class Postgres {
       `unix_socket_directories=${dir}`,
       'fsync=off',
       'timezone=UTC',
-      'statement_timeout=20s',
+      `statement_timeout=${PATIENCE_MS}`,
       'jit=off',
       'max_parallel_workers_per_gather=0',
       ...more,
@@ -263,16 +264,9 @@ export class Postgres {
   private async ready(): Promise<void> {
     let log = '';
     this.child.stderr!.setEncoding('utf8').on('data', (chunk: string) => (log = (log + chunk).slice(-4000)));
-    for (let wait = 0; wait < 600; wait++) {
-      if (this.child.exitCode !== null) {
-        throw new Error(`PostgreSQL exited: ${log}`);
-      }
-      if (existsSync(this.socket) && /ready to accept connections/.test(log)) {
-        return;
-      }
-      await sleep(50); // polling interval
-    }
-    throw new Error(`PostgreSQL is not ready after 30 s: ${log}`);
+    const isReady = () => existsSync(this.socket) && /ready to accept connections/.test(log);
+    await eventually(() => assert.ok(isReady() || this.child.exitCode !== null, `PostgreSQL is not ready: ${log}`));
+    assert.equal(this.child.exitCode, null, `PostgreSQL exited: ${log}`);
   }
   get socket(): string {
     return join(this.dir, `.s.PGSQL.${this.port}`);

@@ -1,8 +1,10 @@
 // A WebSocket client that records messages in order of arrival and decompresses gzip frames.
+import { once } from 'node:events';
 import { gunzipSync } from 'node:zlib';
 import WebSocket from 'ws';
 import { assertDescribed } from './described.js';
 import type { Client, Column, Row } from './http.js';
+import { PATIENCE_MS } from './random.js';
 
 export interface Message {
   type: string;
@@ -115,13 +117,18 @@ export class Socket {
   async sync(): Promise<void> {
     const [id, from] = [++this.syncs, this.messages.length];
     this.send({ type: 'sync', id });
-    await this.find((m) => m.type === 'synced' && m.id === id, from, 30_000);
+    await this.find((m) => m.type === 'synced' && m.id === id, from);
+  }
+  /** Sends a ping frame and waits for its pong, which follows all messages that the server had sent. */
+  async ping(): Promise<void> {
+    this.ws.ping();
+    await once(this.ws, 'pong', { signal: AbortSignal.timeout(PATIENCE_MS) });
   }
   unsubscribe(id: string): void {
     this.send({ type: 'unsubscribe', subscription_id: id });
   }
 
-  private async until(ready: () => boolean, ms: number, what: () => string): Promise<void> {
+  private async until(ready: () => boolean, what: () => string): Promise<void> {
     if (ready()) {
       return;
     }
@@ -139,11 +146,10 @@ export class Socket {
         finish();
         fail(
           new Error(
-            `timeout of ${ms} ms while ${what()}; last messages: ` +
-              `${JSON.stringify(this.messages.slice(-5)).slice(0, 2000)}`,
+            `timed out while ${what()}; last messages: ` + `${JSON.stringify(this.messages.slice(-5)).slice(0, 2000)}`,
           ),
         );
-      }, ms);
+      }, PATIENCE_MS);
       const finish = () => {
         clearTimeout(timer);
         this.waiting.delete(check);
@@ -154,7 +160,7 @@ export class Socket {
   }
 
   // Waits for the first matching message at index `from` or later, and returns it. No messages are removed.
-  async find(match: (m: Message) => boolean, from = 0, ms = 10_000): Promise<Message> {
+  async find(match: (m: Message) => boolean, from = 0): Promise<Message> {
     let at = from;
     let found: Message | undefined;
     await this.until(
@@ -167,28 +173,26 @@ export class Socket {
         }
         return found !== undefined;
       },
-      ms,
       () => `waiting for a message that matches ${match}`,
     );
     return found!;
   }
   // Waits for `n` messages at index `from` or later, and returns them. If `id` is set, only that subscription's
   // messages count.
-  async take(n: number, id?: string, from = 0, ms = 10_000): Promise<Message[]> {
+  async take(n: number, id?: string, from = 0): Promise<Message[]> {
     const of = () => this.messages.slice(from).filter((m) => id === undefined || m.subscription_id === id);
     await this.until(
       () => of().length >= n,
-      ms,
       () => `waiting for ${n} messages of ${id ?? 'any subscription'}, have ${of().length}`,
     );
     return of().slice(0, n);
   }
-  async waitClosed(ms = 15_000): Promise<{ code: number; reason: string }> {
+  async waitClosed(): Promise<{ code: number; reason: string }> {
     if (!this.closed) {
       await new Promise<void>((done, fail) => {
         const timer = setTimeout(
-          () => fail(new Error(`not closed after ${ms} ms; last: ${JSON.stringify(this.messages.slice(-3))}`)),
-          ms,
+          () => fail(new Error(`not closed; last: ${JSON.stringify(this.messages.slice(-3))}`)),
+          PATIENCE_MS,
         );
         this.ws.once('close', () => {
           clearTimeout(timer);
@@ -201,9 +205,8 @@ export class Socket {
   async close(): Promise<void> {
     if (!this.closed) {
       this.ws.close();
-      const timer = setTimeout(() => this.ws.terminate(), 2000);
-      await this.waitClosed(5000);
-      clearTimeout(timer);
+      this.ws.resume(); // A paused socket would never read the server's close frame.
+      await this.waitClosed();
     }
   }
   // Terminates the connection abruptly, and discards messages that have not been processed yet.

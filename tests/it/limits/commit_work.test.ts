@@ -55,7 +55,7 @@ test('live queries read the rest of a large commit from storage', async () => {
   }
   const before = await metric('live_catch_ups_total');
   await ann.ok(`INSERT INTO live.t SELECT i ${series(4000)}`);
-  await socket.find((m) => m.subscription_id === 's0' && JSON.stringify(m).includes('"id":4000'), 0, 60_000);
+  await socket.find((m) => m.subscription_id === 's0' && JSON.stringify(m).includes('"id":4000'));
   assert.ok((await metric('live_catch_ups_total')) > before);
   await socket.close();
 });

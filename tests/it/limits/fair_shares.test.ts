@@ -109,9 +109,9 @@ test("slow live queries of one user do not stall another user's", async () => {
   }
   await eventually(async () => assert.equal(await metric('live_subscriptions'), 32));
   quick.subscribe('q', 'SELECT count(*) FROM t');
-  await quick.take(1, 'q', 0, 30_000);
+  await quick.take(1, 'q');
   await ben.ok('INSERT INTO t VALUES (1)');
-  await quick.take(2, 'q', 0, 30_000);
+  await quick.take(2, 'q');
   assert.deepEqual(
     slow.messages.filter((m) => m.subscription_id !== undefined),
     [],

@@ -87,7 +87,7 @@ class Connections {
     const id = `q${++this.subscriptions}`;
     this.socket.subscribe(id, sql, {});
     const isLast = (m: Message) => m.type === 'error' || (m as Ack).batch_control?.status === 'ready';
-    const last = await this.socket.find((m) => m.subscription_id === id && isLast(m), 0, 30_000);
+    const last = await this.socket.find((m) => m.subscription_id === id && isLast(m));
     const received = JSON.stringify(this.socket.messages.splice(0));
     assert.doesNotMatch(received, new RegExp(`${HIDDEN}|INTERNAL_ERROR|XX000`));
     return last.type === 'error' ? { sqlstate: String(last.code), message: String(last.message) } : undefined;

@@ -292,7 +292,7 @@ test("a result that has waited five seconds closes its user's stalled connection
 
   const honest = await Socket.open(owner.client);
   honest.subscribe('page', PAGE, {});
-  await honest.find((m) => m.type === 'initial_data_batch', 0, 60_000);
+  await honest.find((m) => m.type === 'initial_data_batch');
   await eventually(async () => assert.ok((await subscriptions()) < 30 * 8));
   oldest.resume();
   await eventually(() => assert.ok(oldest.destroyed), 3000);

@@ -74,7 +74,7 @@ test('an expired token closes the connection with TOKEN_EXPIRED', async () => {
   const raw = await open(token('ella', 60));
   await assertReceivesChanges(raw, client);
   advance(60);
-  assert.equal((await raw.message((m) => m.type === 'error', 6000)).code, 'TOKEN_EXPIRED');
+  assert.equal((await raw.message((m) => m.type === 'error')).code, 'TOKEN_EXPIRED');
   assert.match(await raw.closes([1008]), /expired/i);
   const late = await Raw.open(server.port, { Authorization: `Bearer ${token('ella', -1)}` });
   assert.match((await late.message((m) => m.type === 'auth_error')).message as string, /expired/i);
@@ -143,7 +143,7 @@ test('a role change invalidates the old token, and a new token continues the ses
   thief.json({ type: 'authenticate', method: 'jwt', token: other.token });
   await thief.message((m) => m.type === 'auth_error');
   await thief.closes([1008]);
-  await idle.closes([1008], 8000);
+  await idle.closes([1008]);
   assert.ok(isOpen(raw));
   raw.end();
 });

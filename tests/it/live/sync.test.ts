@@ -2,14 +2,13 @@
 // request, even under load.
 // Also in qualify: tsan
 import assert from 'node:assert/strict';
-import { rmSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { canonical, Copy } from '../lib/copy.js';
+import { hold, replaceableFaults } from '../lib/faults.js';
 import type { Client, Row } from '../lib/http.js';
-import { preload } from '../lib/preload.js';
-import { eventually, scaled, sleep } from '../lib/random.js';
-import { makeTempDir, Server } from '../lib/server.js';
+import { scaled, sleep } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { startWithStoppedClock } from '../lib/stopped_clock.js';
 import { test } from '../lib/test.js';
 import { Throttle } from '../lib/throttle.js';
 import { Socket } from '../lib/ws.js';
@@ -105,7 +104,6 @@ async function check(copies: Copy[], socket: Socket, pending: Map<number, () => 
 test('sync holds under load, including for readers that fall behind', {
   list: 'test-long',
   singleGroup: 'server internals',
-  timeout: 120_000,
 }, async () => {
   const text = 'x'.repeat(2000);
   await root.ok(`INSERT INTO s.t SELECT i, 0, '${text}' FROM generate_series(1, 200) AS g(i)`);
@@ -179,36 +177,30 @@ test('a subscription can resume from the highest _seq of a SELECT result', async
 
 test('a ping does not wait for the writer threads, but detects a stuck one', {
   singleGroup: 'server internals',
-}, async (t) => {
-  const dir = makeTempDir();
-  const blocker = join(dir, 'block');
-  const node = await Server.start({ env: { ...preload('slow_sync.c'), KL_BLOCK_SYNC: blocker } });
-  t.after(() => node.kill());
+}, async () => {
+  await using clock = await startWithStoppedClock({ env: replaceableFaults });
+  const node = clock.server;
   await node.root().ok('CREATE SHARED TABLE t (id INT)');
   const socket = await Socket.open(node.root());
   socket.subscribe('t', 'SELECT id FROM t');
-  const ping = (ms: number) => {
-    const from = socket.messages.length;
-    socket.send({ type: 'sync', id: 0 });
-    return socket.find(isSynced(0), from, ms).then(
-      () => true,
-      () => false,
-    );
-  };
 
-  // A slow machine may need several attempts to send the ping within a second of the sync.
-  await eventually(async () => {
-    await socket.sync();
-    writeFileSync(blocker, '');
+  /** Sends a ping while a writer is stuck in a commit. Returns the types of the messages that follow. */
+  async function pingDuringCommit(beforeRelease: (from: number) => Promise<unknown>): Promise<string[]> {
+    const from = socket.messages.length;
+    const commit = await hold([node], 'store.commit');
     const write = node.root().ok('INSERT INTO t VALUES (1)');
-    await sleep(200);
-    const early = await ping(500);
-    await sleep(1000);
-    const late = await ping(300);
-    rmSync(blocker);
+    await commit.reached();
+    socket.send({ type: 'sync', id: 0 });
+    await beforeRelease(from);
+    await commit.release();
     await write;
-    assert.deepEqual([early, late], [true, false]);
-  });
+    return (await socket.take(2, undefined, from)).map((m) => m.type);
+  }
+
+  // For one second, a ping relies on the previous request that has reached the writers.
   await socket.sync();
+  assert.deepEqual(await pingDuringCommit((from) => socket.find(isSynced(0), from)), ['synced', 'change']);
+  await clock.advance(1000);
+  assert.deepEqual(await pingDuringCommit(() => socket.ping()), ['change', 'synced']);
   await socket.close();
 });

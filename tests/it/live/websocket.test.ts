@@ -127,7 +127,7 @@ describe('authentication', () => {
       const started = Date.now();
       const raw = await Raw.open(s.port);
       raw.json({ type: 'ping' });
-      await raw.closes([1008], 5000);
+      await raw.closes([1008]);
       assert.ok(Date.now() - started >= 900, 'not before the timeout');
       assert.ok(raw.messages().some((m) => m.type === 'auth_error' && m.retryable === true));
     } finally {
@@ -286,7 +286,7 @@ describe('frames', () => {
     );
     await assertCanSubscribe(raw);
     raw.end();
-    await quiet.closes([1000], 4000);
+    await quiet.closes([1000]);
   });
   test('abrupt disconnections leave no subscriptions behind', async () => {
     const raws = await Promise.all(Array.from({ length: 30 }, () => signedIn()));

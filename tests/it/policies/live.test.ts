@@ -216,7 +216,7 @@ test("the policy sets of one user's subscriptions share a memory limit", async (
   const subscribe = async (to: Socket, id: string) => {
     const from = to.messages.length;
     to.subscribe(id, 'SELECT * FROM t.messages');
-    return JSON.stringify(await to.find((m) => m.subscription_id === id, from, 30_000));
+    return JSON.stringify(await to.find((m) => m.subscription_id === id, from));
   };
   for (const id of ['a', 'b', 'c', 'd']) {
     assert.match(await subscribe(socket, id), /subscription_ack/);

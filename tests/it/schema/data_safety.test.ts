@@ -293,7 +293,7 @@ describe('live queries', () => {
   async function events(copy: Copy): Promise<string[]> {
     const id = ++syncs;
     copy.socket!.send({ type: 'sync', id });
-    await copy.socket!.find((m) => m.type === 'synced' && m.id === id, 0, 30_000);
+    await copy.socket!.find((m) => m.type === 'synced' && m.id === id);
     return copy.history.splice(0).flatMap((m) => {
       const { change_type, rows, old_values } = m as Change;
       if (m.type === 'change') {

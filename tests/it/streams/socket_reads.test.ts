@@ -24,7 +24,7 @@ async function connect(name: string) {
     return subscription_id;
   }
   async function receive(id: string): Promise<Message & { body: string; headers: Record<string, string> }> {
-    await socket.find((m) => m.subscription_id === id && !m.has_more, 0, 60_000);
+    await socket.find((m) => m.subscription_id === id && !m.has_more);
     const parts = socket.messages.filter((m) => m.subscription_id === id);
     return { headers: {}, ...parts[0], body: parts.map(({ data = '' }) => atob(data as string)).join('') };
   }
@@ -65,7 +65,7 @@ test('large pages arrive whole after the client has paused', { singleGroup: 'ser
   // The server survives a client that disappears in the middle of its responses.
   await read('none');
   ids.forEach(() => send('large'));
-  await socket.find((m) => m.subscription_id === `r${count}`, 0, 60_000);
+  await socket.find((m) => m.subscription_id === `r${count}`);
   socket.drop();
   assert.equal(await streams.read('large'), text);
 });

@@ -166,7 +166,7 @@ test('a worker that does not read gets no more messages, and loses its leases wi
   await other.has(1);
   await root.message("ALTER USER 'bot' SET ROLE 'user'");
   slow.socket.ws.resume();
-  await slow.socket.find((m) => m.type === 'error' && m.code === 'AUTH_REQUIRED', 0, 60_000);
+  await slow.socket.find((m) => m.type === 'error' && m.code === 'AUTH_REQUIRED');
   await other.has(200, 60_000);
   slow.socket.drop();
   await other.socket.close();
