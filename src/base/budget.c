@@ -63,7 +63,7 @@ struct kl_budget {
     size_t limit, user_limit; /* total and per-user limits in bytes; constant */
     size_t ordinary_limit;    /* the requested memory of a user with ordinary use; constant */
     pthread_mutex_t lock;     /* protects the following fields */
-    size_t bytes;
+    size_t bytes, peak_bytes;
     size_t ordinary_bytes; /* the requested memory of all users, counting at most `ordinary_limit` for each */
     size_t evicted_bytes;  /* bytes that their owners have been ordered to release, but have not released yet */
     size_t wanted; /* total bytes needed by the last user whose allocation failed because other users held the memory */
@@ -135,6 +135,7 @@ static void set_held(struct kl_budget *b, struct kl_holder *h, size_t bytes) {
         b->ordinary_bytes += KL_MIN(bytes, b->ordinary_limit);
     }
     b->bytes = b->bytes - h->bytes + bytes;
+    b->peak_bytes = KL_MAX(b->peak_bytes, b->bytes);
     h->bytes = bytes;
 }
 
@@ -477,4 +478,12 @@ void kl_budget_stats(struct kl_budget *b, struct kl_budget_stats *ret) {
         ret->user_bytes = KL_MAX(ret->user_bytes, held_by(e->value));
     }
     pthread_mutex_unlock(&b->lock);
+}
+
+size_t kl_budget_take_peak(struct kl_budget *b) {
+    pthread_mutex_lock(&b->lock);
+    size_t peak_bytes = b->peak_bytes;
+    b->peak_bytes = b->bytes;
+    pthread_mutex_unlock(&b->lock);
+    return peak_bytes;
 }

@@ -70,5 +70,7 @@ struct kl_budget_stats {
 };
 /* Reads the current metrics of the budget. */
 void kl_budget_stats(struct kl_budget *b, struct kl_budget_stats *ret);
+/* Returns the most bytes that were in use since the previous call. */
+size_t kl_budget_take_peak(struct kl_budget *b);
 
 #endif

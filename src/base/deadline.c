@@ -1,6 +1,7 @@
 #include "base/deadline.h"
 
 #include "base/clock.h"
+#include "base/meter.h"
 #include "base/preemption.h"
 #include "base/timeout_cause.h"
 
@@ -29,7 +30,8 @@ enum kl_rc kl_deadline_status(const struct kl_deadline *u) {
     if (is_set(u->cancelled)) {
         return KL_E_CANCELLED;
     }
-    bool is_expired = u->deadline_ns > 0 && kl_clock_mono_ns() >= u->deadline_ns;
+    bool is_exhausted = kl_meter.max_steps != 0 && kl_meter.steps > kl_meter.max_steps;
+    bool is_expired = u->deadline_ns > 0 && (is_exhausted || kl_clock_mono_ns() >= u->deadline_ns);
     return is_expired || is_set(kl_preemption_flag(u)) ? KL_E_TIMEOUT : KL_OK;
 }
 

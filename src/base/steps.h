@@ -8,6 +8,7 @@
 #define KL_BASE_STEPS_H
 
 #include "base/deadline.h"
+#include "base/meter.h"
 
 struct kl_steps {
     int64_t left;
@@ -26,7 +27,14 @@ enum kl_rc kl_steps_renew(struct kl_steps *s, struct kl_err *err);
 /* Subtracts n steps, of about one nanosecond each, from the CPU budget. Returns KL_E_COSTLY, KL_E_CANCELLED or
  * KL_E_TIMEOUT if the computation must stop. If s is NULL, nothing is counted. */
 static inline enum kl_rc kl_steps_charge(struct kl_steps *s, uint64_t n, struct kl_err *err) {
-    return s == NULL || (s->left -= (int64_t)n) >= 0 ? KL_OK : kl_steps_renew(s, err);
+    if (s == NULL) {
+        return KL_OK;
+    }
+    if ((s->left -= (int64_t)n) < 0) {
+        KL_TRY(kl_steps_renew(s, err));
+    }
+    kl_meter_add(n);
+    return KL_OK;
 }
 
 #endif

@@ -40,6 +40,7 @@ static inline bool kl_steps_may_append(struct kl_buf *out, uint64_t n) {
 static inline void kl_steps_record(uint64_t n) {
     if (kl_base__steps != NULL) {
         kl_base__steps->left -= (int64_t)n;
+        kl_meter_add(n);
     }
 }
 

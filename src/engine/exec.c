@@ -295,11 +295,12 @@ static void run_unless_failed(struct kl__run *r) {
 
 /* Runs statements from r->current onward, until one continues asynchronously or the request ends. */
 static void run_statements(struct kl__run *r) {
-    int64_t turn_end_ns = 0;
-    r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
+    const struct kl_meter_mark turn = kl_meter_mark();
+    const size_t first = r->current;
+    r->binding = (struct kl_sql_budget){.max_steps = KL__TURN_STEPS};
     while (r->current < r->n_stmts) {
         struct kl__stmt *s = &r->stmts[r->current];
-        if (turn_end_ns != 0 && r->started_ns > turn_end_ns) {
+        if (r->current != first && kl_meter_since(turn) > KL__TURN_STEPS) {
             /* yield, so that the event loop can serve other requests */
             kl__run_to_loop(r, run_statements);
             return;
@@ -312,9 +313,7 @@ static void run_statements(struct kl__run *r) {
         if (kl__run_await_account_table(r, kl__run_catalog(r), run_unless_failed) || !admit_statement(r, s)) {
             return;
         }
-        if (turn_end_ns == 0) {
-            turn_end_ns = r->started_ns + KL__TURN_NS;
-        }
+        kl_meter_add(KL__STATEMENT_STEPS);
 
         if (!start_statement(r, s)) {
             return;
@@ -600,7 +599,7 @@ static void retry_statement(struct kl__run *r) {
     /* If the retries for a stale plan run out, kl__run_fail reports a conflict. */
     if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
         r->retries++;
-        r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
+        r->binding = (struct kl_sql_budget){.max_steps = KL__TURN_STEPS};
         r->rc = kl__run_bind(r, &r->stmts[r->current], r->engine_loop->cache);
         if (kl__needs_pool(r->rc)) {
             r->bind_until = r->current + 1;

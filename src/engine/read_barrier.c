@@ -105,7 +105,7 @@ static bool is_status_query(struct kl__run *r) {
 
     /* The request is bound again when it begins, so this trial must leave no error and use up no budget. */
     kl_err_clear(r->err);
-    r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
+    r->binding = (struct kl_sql_budget){.max_steps = KL__TURN_STEPS};
     return matches;
 }
 

@@ -23,6 +23,7 @@
 #include "kv/batch_parts.h"
 #include "kv/internal.h"
 #include "kv/marker.h"
+#include "kv/steps.h"
 #include <stdlib.h>
 
 #define LOG_DATA 3
@@ -138,6 +139,7 @@ static uint32_t *head_of(const struct kl_batch *b, uint32_t hash) {
 
 static void link_op(struct kl_batch *b, size_t i) {
     uint32_t *head = head_of(b, b->ops[i].hash);
+    kl_meter_add(KL_KV__SCAN_STEPS);
     b->ops[i].chain = *head;
     *head = (uint32_t)i + 1;
 }
@@ -240,6 +242,7 @@ void kl_batch_reserve(struct kl_batch *b, size_t n_ops, size_t bytes) {
 static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, int64_t value_len) {
     size_t max_len = b->len + 1 + (size_t)3 * 5 + key.len + (size_t)KL_MAX(value_len, 0);
     KL_ASSERT(max_len < UINT32_MAX);
+    kl_meter_add(KL_KV__WRITE_STEPS + max_len - b->len);
     reserve(b, max_len, b->n_ops + 1);
     struct kl_batch__op *op = &b->ops[b->n_ops];
     *op = (struct kl_batch__op){.key_len = (uint32_t)key.len, .cf = (uint8_t)cf, .del = value_len < 0};
@@ -619,6 +622,7 @@ static void add_run(struct kl_batch *b) {
     }
     b->n_runs = count_long_runs(b);
     KL_ASSERT(b->n_runs < KL_BATCH__RUNS_MAX);
+    kl_meter_add((b->n_ops - starts[b->n_runs]) * KL_KV__SORT_STEPS);
     qsort_r(b->order + starts[b->n_runs], b->n_ops - starts[b->n_runs], sizeof(*b->order), index_by_key, b);
     b->run_starts[++b->n_runs] = (uint32_t)b->n_ops;
     b->n_scans = 0;
@@ -650,6 +654,7 @@ uint32_t *kl_batch__unsorted(struct kl_batch *b, enum kl_cf cf, struct kl_slice 
     uint32_t *found = NULL;
     bool is_sorted = true;
     for (uint32_t i = owner->run_starts[owner->n_runs]; i < b->n_ops; i++) {
+        kl_meter_add(KL_KV__SCAN_STEPS);
         if (op_has_prefix(b, i, cf, prefix)) {
             is_sorted = is_sorted && (n == 0 || index_by_key(&found[n - 1], &i, b) < 0);
             KL_GROW(found, cap, n + 1);

@@ -1,6 +1,8 @@
 /* Point reads and statistics. The functions can be called from any thread. */
 #include "base/self_check.h"
+#include "kv/file_reads.h"
 #include "kv/internal.h"
+#include "kv/steps.h"
 #include "kv/value_cache.h"
 #include "os/os.h"
 #include <dirent.h>
@@ -26,6 +28,8 @@ enum kl_rc kl_kv__error(char *rocks_error, const char *doing, struct kl_err *err
     rocksdb_free(rocks_error);
     return rc;
 }
+
+void kl_kv__count_file_read(size_t bytes) { kl_meter_add(KL_KV__FILE_READ_STEPS + bytes); }
 
 /* ---- point reads ---- */
 
@@ -78,6 +82,7 @@ enum kl_rc kl_kv_get(struct kl_kv *s, struct kl_snapshot *snap, enum kl_cf cf, s
     atomic_fetch_add_explicit(&s->keys_visited, 1, memory_order_relaxed);
     const struct kl_value_lookup lookup = {cf, key, .seen = snap != NULL ? snap->commit : s->finished_commit};
     struct kl_cached_value *cached = kl_value_cache__get(s->values, &lookup);
+    kl_kv__count_keys(1, cached != NULL ? KL_KV__CACHED_STEPS : KL_KV__SEEK_STEPS);
     if (cached == NULL) {
         KL_TRY(get_stored(s, snap, cf, key, ret, err));
         kl_value_cache__add(s->values, &lookup, ret->value);

@@ -3,6 +3,7 @@
  * RocksDB's own EncryptedEnv is not used, because it does not authenticate the data. The C API cannot verify a table
  * file or compute a checksum either. */
 #include "kv/encryption.h"
+#include "kv/file_reads.h"
 #include "kv/inventory.h"
 #include "kv/newest_log.h"
 
@@ -378,10 +379,22 @@ class EncryptingFileSystem : public FileSystemWrapper {
     kl_keyset *keys_;
 };
 
-/* Opens the store's write-ahead logs with a LogReader. */
-class LogReadingFileSystem : public FileSystemWrapper {
+/* A table file. RocksDB reads it only if its cache lacks a block. */
+class CountedFile : public FSRandomAccessFileOwnerWrapper {
   public:
-    LogReadingFileSystem(const std::shared_ptr<FileSystem> &base, kl_keyset *keys, kl_kv__inventory *inventory,
+    using FSRandomAccessFileOwnerWrapper::FSRandomAccessFileOwnerWrapper;
+
+    IOStatus Read(uint64_t offset, size_t n, const IOOptions &o, Slice *result, char *scratch,
+        IODebugContext *debug) const override {
+        kl_kv__count_file_read(n);
+        return FSRandomAccessFileOwnerWrapper::Read(offset, n, o, result, scratch, debug);
+    }
+};
+
+/* Opens the store's write-ahead logs with a LogReader, and its table files as a CountedFile. */
+class ReadingFileSystem : public FileSystemWrapper {
+  public:
+    ReadingFileSystem(const std::shared_ptr<FileSystem> &base, kl_keyset *keys, kl_kv__inventory *inventory,
         kl_kv__newest_log *newest)
         : FileSystemWrapper(base), keys_(keys), inventory_(inventory), newest_(newest) {}
     const char *Name() const override { return "KalamDB"; }
@@ -397,6 +410,15 @@ class LogReadingFileSystem : public FileSystemWrapper {
         kl_crypto_reader *reader = is_empty ? nullptr : kl_kv__open_file(keys_, path.c_str(), &failure);
         ret->reset(failure.kind == KL_KV__SUCCESS ? new LogReader(reader, path, newest_, number) : nullptr);
         return status_of(failure, path);
+    }
+
+    IOStatus NewRandomAccessFile(
+        const string &path, const FileOptions &o, unique_ptr<FSRandomAccessFile> *ret, IODebugContext *debug) override {
+        IOStatus status = target()->NewRandomAccessFile(path, o, ret, debug);
+        if (status.ok()) {
+            *ret = std::make_unique<CountedFile>(std::move(*ret));
+        }
+        return status;
     }
 
   private:
@@ -416,7 +438,7 @@ kl_kv__env *kl_kv__env_new(kl_keyset *keys, kl_kv__inventory *inventory, kl_kv__
     if (keys != nullptr) {
         fs = std::make_shared<EncryptingFileSystem>(fs, keys);
     }
-    fs = std::make_shared<LogReadingFileSystem>(fs, keys, inventory, newest_log);
+    fs = std::make_shared<ReadingFileSystem>(fs, keys, inventory, newest_log);
     return new kl_kv__env{NewCompositeEnv(fs)};
 }
 

@@ -8,11 +8,12 @@
 #include "kv/batch_cursor.h"
 #include "kv/counters.h"
 #include "kv/internal.h"
+#include "kv/steps.h"
 #include <stdlib.h>
 #include <sys/time.h>
 
-/* time limit for a row iterator with max_deleted set, after which it reads no more blocks from disk */
-#define BRIEF_US 20000
+/* A row iterator with max_deleted set reads no more blocks from disk after the backstop of this many steps. */
+#define BRIEF_STEPS 5000000
 #define SKIPPED_MIN 128                 /* an iterator that steps over fewer deleted entries does not count as slow */
 #define SKIPPED_DUE ((uint64_t)1 << 20) /* number of skipped entries between two attempts to compact an index */
 
@@ -73,6 +74,7 @@ static struct kl_iter *new_iter(struct kl_kv *s, const struct kl_iter_options *o
     it->upper.len = has_upper ? it->upper.len : 0;
 
     kl_kv__disable_counters();
+    kl_meter_add(KL_KV__SEEK_STEPS);
     it->base.read = rocksdb_readoptions_create();
     rocksdb_readoptions_set_total_order_seek(it->base.read, 1);
     /* Let a background job, instead of the thread that frees the iterator, delete the files that only this iterator was
@@ -89,8 +91,8 @@ static struct kl_iter *new_iter(struct kl_kv *s, const struct kl_iter_options *o
          * never sees. */
         struct timeval now; /* RocksDB compares the deadline with the wall clock */
         gettimeofday(&now, NULL);
-        rocksdb_readoptions_set_deadline(
-            it->base.read, (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_usec + BRIEF_US);
+        int64_t end_us = now.tv_sec * KL_US_PER_SEC + now.tv_usec + kl_meter_backstop_ns(BRIEF_STEPS) / 1000;
+        rocksdb_readoptions_set_deadline(it->base.read, (uint64_t)end_us);
     }
     it->store = it->base.view.store = s;
     it->base.view.index = has_upper ? kl_gaps__index_of(options->cf, options->prefix) : 0;
@@ -158,8 +160,13 @@ void kl_iter_narrow(struct kl_iter *it, struct kl_slice from, struct kl_slice to
     }
 }
 
-void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
+static void count_move(struct kl_iter *it, enum kl_kv__steps steps) {
     it->moves++;
+    kl_kv__count_keys(1, steps);
+}
+
+void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
+    count_move(it, KL_KV__SEEK_STEPS);
     struct kl_slice first = kl_key_view(&it->prefix);
     struct kl_slice to = kl_slice_cmp(key, first) < 0 ? first : key;
     if (it->overlay) {
@@ -172,7 +179,7 @@ void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
 void kl_iter_seek_first(struct kl_iter *it) { kl_iter_seek(it, kl_key_view(&it->prefix)); }
 
 void kl_iter_seek_last(struct kl_iter *it) {
-    it->moves++;
+    count_move(it, KL_KV__SEEK_STEPS);
     if (it->overlay) {
         kl_overlay__seek_last(it->overlay);
     } else {
@@ -181,7 +188,7 @@ void kl_iter_seek_last(struct kl_iter *it) {
 }
 
 void kl_iter_next(struct kl_iter *it) {
-    it->moves++;
+    count_move(it, KL_KV__NEXT_STEPS);
     KL_ASSERT(kl_iter_valid(it));
     if (it->overlay) {
         kl_overlay__next(it->overlay);
@@ -191,7 +198,7 @@ void kl_iter_next(struct kl_iter *it) {
 }
 
 void kl_iter_prev(struct kl_iter *it) {
-    it->moves++;
+    count_move(it, KL_KV__NEXT_STEPS);
     KL_ASSERT(kl_iter_valid(it));
     if (it->overlay) {
         kl_overlay__prev(it->overlay);

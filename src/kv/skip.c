@@ -3,6 +3,7 @@
  * RocksDB steps over deleted keys until it finds a live one or reaches a bound. Its bounds are therefore set to a
  * window that ends at the next gap. When the window is exhausted, the iterator seeks to the other side of that gap. */
 #include "kv/skip.h"
+#include "kv/steps.h"
 
 #include <limits.h>
 
@@ -61,6 +62,7 @@ static void run_counted(struct kl_kv__skip *s, struct move *m, enum action actio
     uint64_t deleted = rocksdb_perfcontext_metric(counters, rocksdb_internal_delete_skipped_count) - before;
     rocksdb_perfcontext_destroy(counters);
 
+    kl_kv__count_keys(deleted, KL_KV__NEXT_STEPS);
     s->deleted += deleted;
     m->cost += deleted;
     if (deleted >= KL_GAPS__MIN_DELETED) {

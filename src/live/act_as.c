@@ -34,7 +34,7 @@ enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscr
 
 static struct kl_tokens *tokens_of(const struct kl_live__hub *h) { return h->live->engine->options.tokens; }
 
-static void check_sub(struct kl_live__sub *s, int64_t *until_ns) {
+static void check_sub(struct kl_live__sub *s, struct kl_meter_mark *begun) {
     struct kl_session session = kl_live__client_session(s->client);
     struct kl_err err;
     kl_err_clear(&err);
@@ -45,7 +45,7 @@ static void check_sub(struct kl_live__sub *s, int64_t *until_ns) {
         err.rc = rc;
         kl_live__sub_fail_as(s, "UNAUTHORIZED", &err);
     } else {
-        kl_live__sub_update_claims(s, session.claims, until_ns);
+        kl_live__sub_update_claims(s, session.claims, begun);
     }
 }
 
@@ -76,7 +76,7 @@ static void check_acting(struct kl_live__hub *h) {
     }
 
     const uint64_t checked = a->generation;
-    int64_t until_ns = 0;
+    struct kl_meter_mark begun = {0};
     a->generation = kl_tokens_generation(tokens_of(h));
     for (size_t i = 0; i < KL_USER_SLOTS; i++) {
         const struct acting_slot *slot = &a->slots[i];
@@ -86,7 +86,7 @@ static void check_acting(struct kl_live__hub *h) {
         renew_slot(a, &a->clients[i]);
         /* iterate backward, because the last subscription moves into the position of one that ends */
         for (size_t left = slot->n; left > 0; left = KL_MIN(left - 1, slot->n)) {
-            check_sub(slot->subs[left - 1], &until_ns);
+            check_sub(slot->subs[left - 1], &begun);
         }
     }
 }

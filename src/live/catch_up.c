@@ -291,7 +291,7 @@ void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
 
 /* ---- changed claims ---- */
 
-#define CLAIMS_NS 100000000 /* CPU time for planning subscriptions again in one turn of the event loop */
+#define CLAIMS_STEPS 100000000 /* work for planning subscriptions again in one turn of the event loop */
 
 static bool has_other_claims(const struct kl_live__query *q, struct kl_slice claims) {
     return q != NULL && kl_live__query_uses_session(q) && !kl_claims_same(kl_live__query_session(q).claims, claims);
@@ -345,14 +345,15 @@ static bool needs_new_claims(const struct kl_live__sub *s, struct kl_slice claim
     return !s->has_old_claims && has_other_claims(s->group->query, claims);
 }
 
-void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, int64_t *until_ns) {
+void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, struct kl_meter_mark *begun) {
     if (!needs_new_claims(s, claims)) {
         return;
     }
 
-    const int64_t now_ns = kl_clock_cpu_ns();
-    *until_ns = *until_ns != 0 ? *until_ns : now_ns + CLAIMS_NS;
-    if (now_ns > *until_ns) {
+    if (begun->ns == 0) {
+        *begun = kl_meter_mark();
+    }
+    if (kl_meter_since(*begun) > CLAIMS_STEPS) {
         kl_live__sub_end_retryable(s, "SUBSCRIPTION_FAILED", KL_S("the user's claims have changed; subscribe again"));
         return;
     }
@@ -389,9 +390,9 @@ void kl_live__update_claims(struct kl_live_client *c, struct kl_slice claims) {
         }
     }
 
-    int64_t until_ns = 0;
+    struct kl_meter_mark begun = {0};
     for (size_t i = 0; i < n; i++) {
-        kl_live__sub_update_claims(own[i], claims, &until_ns);
+        kl_live__sub_update_claims(own[i], claims, &begun);
     }
     free(own);
 }

@@ -572,8 +572,8 @@ void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq);
  * if the query is no longer valid. */
 void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq);
 /* Restarts the subscription if its query or its pending query was bound with claims other than `claims`, or ends it if
- * the thread's CPU time has passed *until_ns. A series of calls shares that limit, which the caller first sets to 0. */
-void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, int64_t *until_ns);
+ * the thread has done too much work since *begun. A series of calls shares that mark, which the caller zeroes. */
+void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, struct kl_meter_mark *begun);
 /* Gives the claims to those subscriptions of the client that do not act as another user. */
 void kl_live__update_claims(struct kl_live_client *c, struct kl_slice claims);
 

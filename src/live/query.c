@@ -151,7 +151,7 @@ enum kl_rc kl_live__query_bind(struct kl_live__planner p, const struct kl_sessio
     struct kl_arena arena;
     struct kl_bound bound = {0};
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(p.engine));
-    struct kl_sql_budget budget = {.cpu_ns = KL_SQL_LOOP_ONLY_NS};
+    struct kl_sql_budget budget = {.max_steps = KL_SQL_LOOP_ONLY_STEPS};
     struct kl_sql_ctx ctx = {.cache = p.cache,
         .cat = cat,
         .session = session,

@@ -13,11 +13,12 @@
 #include "base/self_check.h"
 #include "catalog/account_table.h"
 
-#define STATE_PER_RESULT_BYTE 4   /* the maintained state may have this many times live.max_result_bytes */
-#define COST_MAX 5000000          /* cost budget (enum kl_cost) of an update; DuckDB is faster for larger queries */
-#define ADMISSION_MS 100          /* timeout for testing one viewer */
-#define ADMISSION_CPU_NS 20000000 /* CPU time for testing all viewers of one user in a run */
-#define PAUSED_RUNS_MIN 16        /* doubles with each failure */
+#define STATE_PER_RESULT_BYTE 4  /* the maintained state may have this many times live.max_result_bytes */
+#define COST_MAX 5000000         /* cost budget (enum kl_cost) of an update; DuckDB is faster for larger queries */
+#define ADMISSION_MS 100         /* timeout for testing one viewer */
+#define ADMISSION_STEPS 20000000 /* work for testing all viewers of one user in a run */
+#define VIEWER_STEPS 10000       /* the fixed cost of testing one viewer */
+#define PAUSED_RUNS_MIN 16       /* doubles with each failure */
 #define DOUBLINGS_MAX 8
 
 /* The state of one call of kl_live__refresh. */
@@ -137,15 +138,15 @@ static enum kl_rc test_viewer(void *ctx, struct kl_eval *ev, struct kl_err *err)
     return kl_admission_test(&r->delta, ev, &r->viewer->admission, err);
 }
 
-/* Replaces a viewer's admission. `spent` maps each user to the CPU time of this run's tests. A user who exceeds the
+/* Replaces a viewer's admission. `spent` maps each user to the steps of this run's tests. A user who exceeds the
  * limit is not admitted, and therefore delays the others only once. Fails only with KL_E_STALE_PLAN. */
 static enum kl_rc admit_viewer(struct run *r, struct kl_live__viewer *v, struct kl_map *spent) {
     const struct kl_slice user = kl_live__query_user(v->query);
-    intptr_t spent_ns = (intptr_t)kl_map_get(spent, user);
+    intptr_t steps = (intptr_t)kl_map_get(spent, user);
     kl_admission_free(v->admission);
     v->admission = NULL;
     r->has_new_admissions = true;
-    if (spent_ns > ADMISSION_CPU_NS) {
+    if (steps > ADMISSION_STEPS) {
         return KL_OK;
     }
 
@@ -154,12 +155,12 @@ static enum kl_rc admit_viewer(struct run *r, struct kl_live__viewer *v, struct 
         return KL_OK;
     }
 
-    int64_t start_ns = kl_clock_cpu_ns();
+    const struct kl_meter_mark begun = kl_meter_mark();
     r->viewer = v;
     enum kl_rc rc = execute(r, v, (struct kl_query_run){.evaluate = test_viewer, .timeout_ms = ADMISSION_MS});
-    spent_ns += KL_MAX(kl_clock_cpu_ns() - start_ns, (int64_t)1);
-    kl_map_put(spent, user, (void *)spent_ns);
-    if (spent_ns > ADMISSION_CPU_NS) {
+    steps += VIEWER_STEPS + kl_meter_since(begun);
+    kl_map_put(spent, user, (void *)steps);
+    if (steps > ADMISSION_STEPS) {
         kl_admission_free(v->admission);
         v->admission = NULL;
     }

@@ -100,7 +100,7 @@ enum kl_rc kl_mcp__check_live(
     KL_TRY(c->request->ops->check_planning(c->request, err));
 
     int64_t start_ns = kl_clock_mono_ns(), before_ns = kl_clock_cpu_ns();
-    struct kl_sql_budget budget = {.cpu_ns = KL_SQL_LOOP_ONLY_NS};
+    struct kl_sql_budget budget = {.max_steps = KL_SQL_LOOP_ONLY_STEPS};
     struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(kl_engine_catalog(c->request->mcp->engine)),
         .session = &c->session,
         .budget = &budget};

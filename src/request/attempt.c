@@ -34,15 +34,20 @@ enum kl_rc kl__attempt_end(struct kl__attempt *a, struct kl_engine *e, struct kl
     return rc;
 }
 
-int64_t kl__deadline_shorten(struct kl__context *ctx, int64_t limit_ns) {
-    int64_t own_ns = ctx->until.deadline_ns, stop_ns = kl_clock_mono_ns() + limit_ns;
-    ctx->until.deadline_ns = own_ns > 0 ? KL_MIN(own_ns, stop_ns) : stop_ns;
-    return own_ns;
+struct kl__outer_limits kl__limit_steps(struct kl__context *ctx, int64_t steps) {
+    const struct kl__outer_limits outer = {ctx->until.deadline_ns, kl_meter.max_steps};
+    const int64_t backstop_ns = kl_clock_mono_ns() + kl_meter_backstop_ns(KL_MAX(steps, 0));
+    const uint64_t max_steps = kl_meter.steps + (uint64_t)KL_MAX(steps, 1);
+    ctx->until.deadline_ns = outer.deadline_ns > 0 ? KL_MIN(outer.deadline_ns, backstop_ns) : backstop_ns;
+    kl_meter.max_steps = outer.max_steps > 0 ? KL_MIN(outer.max_steps, max_steps) : max_steps;
+    return outer;
 }
 
-enum kl_rc kl__deadline_restore(struct kl__context *ctx, int64_t deadline_ns, enum kl_rc rc) {
-    ctx->until.deadline_ns = deadline_ns;
-    return rc == KL_E_TIMEOUT && (deadline_ns == 0 || kl_clock_mono_ns() < deadline_ns) ? KL_E_NEEDS_POOL : rc;
+enum kl_rc kl__restore_limits(struct kl__context *ctx, struct kl__outer_limits outer, enum kl_rc rc) {
+    ctx->until.deadline_ns = outer.deadline_ns;
+    kl_meter.max_steps = outer.max_steps;
+    bool may_continue = rc == KL_E_TIMEOUT && (outer.deadline_ns == 0 || kl_clock_mono_ns() < outer.deadline_ns);
+    return may_continue ? KL_E_NEEDS_POOL : rc;
 }
 
 bool kl__plan_may_be_short(const struct kl_plan *p) {

@@ -19,10 +19,15 @@ void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx);
  * calls. If it moves to the pool, also gives its sequence values back. The caller must have unlocked their keys. */
 enum kl_rc kl__attempt_end(struct kl__attempt *a, struct kl_engine *e, struct kl__context *ctx, enum kl_rc rc);
 
-/* Lets the statement run for at most limit_ns from now, and returns its own deadline. */
-int64_t kl__deadline_shorten(struct kl__context *ctx, int64_t limit_ns);
-/* Restores that deadline. Returns rc, or KL_E_NEEDS_POOL if only the shorter one has passed. */
-enum kl_rc kl__deadline_restore(struct kl__context *ctx, int64_t deadline_ns, enum kl_rc rc);
+/* The limits of a statement before kl__limit_steps has lowered them. */
+struct kl__outer_limits {
+    int64_t deadline_ns;
+    uint64_t max_steps;
+};
+/* Makes the statement's deadline pass after this many more steps of the calling thread. Calls can nest. */
+struct kl__outer_limits kl__limit_steps(struct kl__context *ctx, int64_t steps);
+/* Restores the limits. Returns rc, or KL_E_NEEDS_POOL if only the lower ones have stopped the statement. */
+enum kl_rc kl__restore_limits(struct kl__context *ctx, struct kl__outer_limits outer, enum kl_rc rc);
 
 /* Returns true if the plan suggests that a writer thread can run the statement. */
 bool kl__plan_may_be_short(const struct kl_plan *p);

@@ -246,7 +246,7 @@ static enum kl_rc bind_again(struct kl__copy *c) {
     if (++c->retries > KL__STALE_RETRIES) {
         return kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
     }
-    r->binding = (struct kl_sql_budget){.cpu_ns = KL_SQL_LOOP_ONLY_NS};
+    r->binding = (struct kl_sql_budget){.max_steps = KL_SQL_LOOP_ONLY_STEPS};
     enum kl_rc rc = kl__run_bind(r, s, r->engine_loop->cache);
     if (rc == KL_E_NEEDS_POOL) { /* another catalog change is in progress */
         return kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");

@@ -21,7 +21,7 @@
 
 /* A batch of a job ends after the user with whom it reaches one of these limits. */
 #define BATCH_BYTES ((size_t)1 << 20)
-#define BATCH_NS 100000000
+#define BATCH_STEPS 100000000
 
 struct each_user {
     struct kl__txn *txn;
@@ -193,13 +193,13 @@ static enum kl_rc run_for_accounts(struct each_user *x, struct kl_err *err) {
     /* With its NUL byte, the id is the smallest key after the position. */
     kl_key_append(&next, kl_slice(x->progress.last_user, strlen(x->progress.last_user) + 1));
 
-    int64_t until_ns = kl_clock_mono_ns() + BATCH_NS;
+    const struct kl_meter_mark begun = kl_meter_mark();
     bool is_full = false;
     enum kl_rc rc = KL_OK;
     struct kl_iter *it = kl_iter_new(x->run->engine->options.store, &options);
     for (kl_iter_seek(it, kl_key_view(&next)); rc == KL_OK && !is_full && kl_iter_valid(it); kl_iter_next(it)) {
         rc = visit_account(x, it, err);
-        is_full = x->batch != NULL && (x->n_users >= x->batch->max_users || kl_clock_mono_ns() > until_ns ||
+        is_full = x->batch != NULL && (x->n_users >= x->batch->max_users || kl_meter_since(begun) > BATCH_STEPS ||
                                           kl__workspace_bytes(x->txn->ws) > BATCH_BYTES);
     }
     x->progress.is_complete = !kl_iter_valid(it);

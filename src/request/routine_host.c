@@ -579,8 +579,8 @@ static enum kl_rc run_within_write(struct kl__routine_host *host, struct kl_fram
         return KL_E_NEEDS_POOL;
     }
 
-    const struct kl__timed_work work = kl__txn_begin_timed(x);
-    KL_TRY(kl__txn_end_timed(x, work, run_nested(host, f, session, ret, err)));
+    const struct kl__metered_work work = kl__txn_begin_metered(x);
+    KL_TRY(kl__txn_end_metered(x, work, run_nested(host, f, session, ret, err)));
 
     /* These changes include those of the statement's own triggers and foreign key actions. */
     return policies_read_changes(outer->write->bound->plan, w, first) ? KL_E_NEEDS_POOL : KL_OK;
@@ -818,10 +818,10 @@ static struct kl__routine_host *host_of(const struct kl__txn *x) {
     return KL_CONTAINER_OF(x->run->ctx.routines, struct kl__routine_host, base);
 }
 
-/* Fires the events within the time that the transaction may still use on the writer thread. */
+/* Fires the events within the steps that the transaction may still do on the writer thread. */
 static enum kl_rc fire_on_writer(struct kl__txn *x, struct kl__trigger_queue *queue, struct kl_err *err) {
-    const struct kl__timed_work work = kl__txn_begin_timed(x);
-    return kl__txn_end_timed(x, work, fire_queue(host_of(x), queue, err));
+    const struct kl__metered_work work = kl__txn_begin_metered(x);
+    return kl__txn_end_metered(x, work, fire_queue(host_of(x), queue, err));
 }
 
 enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl__trigger_queue *queue, struct kl_err *err) {

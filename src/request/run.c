@@ -74,7 +74,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->query.percent = x->feed != NULL ? &x->feed->percent : NULL;
     r->query.cancelled = &x->cancelled;
 
-    r->binding.cpu_ns = KL__TURN_NS;
+    r->binding.max_steps = KL__TURN_STEPS;
     if (!kl__settings_begin(r)) {
         return NULL;
     }

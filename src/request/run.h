@@ -12,8 +12,9 @@
 #include "txn/txn.h"
 
 #define KL__LOOP_SCAN_ROWS 512 /* a scan of more rows than this moves from the event loop to the query pool */
-/* time that a request may spend binding or running short statements before it yields the event loop */
-#define KL__TURN_NS 5000000
+/* steps for which a request may bind or run short statements before it yields the event loop */
+#define KL__TURN_STEPS 5000000
+#define KL__STATEMENT_STEPS 5000 /* the fixed cost of running a statement, also a nested one */
 #define KL__IMMEDIATE_FALLBACK UINT64_MAX
 
 struct kl__copy;
@@ -284,7 +285,7 @@ static inline struct kl_sql_budget kl__run_pool_budget(const struct kl__run *r) 
 /* Returns the budget for binding a statement while r->writer is running another one. */
 static inline struct kl_sql_budget kl__run_nested_budget(const struct kl__run *r) {
     struct kl_sql_budget budget = kl__run_pool_budget(r);
-    budget.cpu_ns = kl__writer_may_wait(r->writer) ? 0 : KL__TURN_NS;
+    budget.max_steps = kl__writer_may_wait(r->writer) ? 0 : KL__TURN_STEPS;
     return budget;
 }
 /* Returns the calling thread's state for queries, while r->writer is running a statement. */

@@ -109,7 +109,7 @@ static void after_catch_up(struct kl_task *t) {
     kl__run_release_statements(r);
     r->n_stmts = 0;
     r->request->failed_sql = KL_SLICE_NONE;
-    r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
+    r->binding = (struct kl_sql_budget){.max_steps = KL__TURN_STEPS};
     r->rc = KL_OK;
     kl_err_clear(r->err);
     r->step(r);

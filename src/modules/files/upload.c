@@ -131,7 +131,7 @@ static enum kl_rc find_table(struct kl_engine *e, struct kl_upload *x, struct kl
         KL_TRY(kl_engine_act_as(e, &session, target, x->arena, err));
         text = inner;
     }
-    struct kl_sql_budget budget = {.cpu_ns = e->options.statement_timeout_ms * 1000000, .charge = x->arena->charge};
+    struct kl_sql_budget budget = {.max_steps = e->options.statement_timeout_ms * 1000000, .charge = x->arena->charge};
     const struct kl_sql_ctx ctx = {.cat = cat, .session = &session, .executor = e->options.executor, .budget = &budget};
     KL_TRY(kl_sql_bind(&ctx, text, x->params, x->n_params, x->arena, &b, err));
     enum kl_rc rc = check_target(b.plan, err);

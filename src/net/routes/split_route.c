@@ -7,7 +7,7 @@
 #include "request/user_statements.h"
 #include "sql/classify.h"
 
-#define CPU_NS ((int64_t)5 * 1000 * 1000 * 1000)
+#define MAX_STEPS ((int64_t)5 * 1000 * 1000 * 1000)
 
 struct split_state {
     struct kl_slice body;
@@ -38,7 +38,7 @@ static enum kl_rc split(struct kl_net__request *r, struct kl_err *err) {
     KL_TRY(kl_sql_split_draft(request.script, &r->arena, &all, &n, err));
     if (request.classify) {
         kl_auto_cat *cat = kl_catalog_acquire(kl_net__engine(r)->options.catalog);
-        struct kl_sql_budget budget = {.cpu_ns = CPU_NS, .charge = &r->charge};
+        struct kl_sql_budget budget = {.max_steps = MAX_STEPS, .charge = &r->charge};
         const struct kl_sql_ctx ctx = {.cat = cat, .session = &r->session};
         KL_TRY(kl_sql_classify(&ctx, all, n, &budget, &r->arena, err));
     }

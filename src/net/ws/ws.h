@@ -88,7 +88,7 @@ struct kl_net__planning {
     bool (*step)(struct kl_net__planning *job);
     void (*done)(struct kl_net__planning *job); /* called after the last step of a job that has waited */
     struct kl_net__link link;
-    int64_t spent_ns;
+    int64_t steps;
 };
 /* Creates the loop's scheduler. The caller frees it after the loop has stopped. */
 struct kl_net__planner *kl_net__planner_new(struct kl_net__loop *l);

@@ -15,7 +15,7 @@
 
 #include <stdlib.h>
 
-#define MESSAGE_NS 500000000LL
+#define MESSAGE_STEPS 500000000LL
 #define CALLER_DIVISOR 4            /* a caller can use this fraction of a loop's time */
 #define CALLER_BURST_NS 250000000LL /* and this much CPU time without a delay */
 #define LOOP_DIVISOR 2
@@ -69,20 +69,21 @@ bool kl_net__planning_allows(struct kl_net__loop *l, uint64_t caller) {
 }
 
 enum kl_rc kl_net__planning_check(const struct kl_net__planning *job, struct kl_err *err) {
-    if (job->spent_ns > MESSAGE_NS) {
+    if (job->steps > MESSAGE_STEPS) {
         return kl_fail(err, KL_E_RATE_LIMIT,
-            "planning the subscriptions of one message took more than %lld ms; send fewer at a time",
-            MESSAGE_NS / 1000000);
+            "planning the subscriptions of one message exceeds its limit of about %lld ms; send fewer at a time",
+            MESSAGE_STEPS / 1000000);
     }
     return KL_OK;
 }
 
 /* Runs and charges one step, whose cost includes the time since `start_ns`. Returns true if more steps remain. */
 static bool run_step(struct kl_net__planner *p, struct kl_net__planning *job, int64_t start_ns) {
+    const struct kl_meter_mark begun = kl_meter_mark();
     int64_t before_ns = kl_clock_cpu_ns();
     bool has_more = job->step(job);
     int64_t cpu_ns = kl_clock_cpu_ns() - before_ns;
-    job->spent_ns += cpu_ns;
+    job->steps += kl_meter_since(begun);
     p->unscheduled_ns = 0;
     charge(p, job->caller, start_ns, cpu_ns);
     return has_more;

@@ -217,15 +217,17 @@ void kl__txn_statement_deinit(struct kl__txn_statement *s) {
     s->txn->statement = s->outer;
 }
 
-/* ---- the time on a writer thread ---- */
+/* ---- the work on a writer thread ---- */
 
-struct kl__timed_work kl__txn_begin_timed(struct kl__txn *x) {
-    return (struct kl__timed_work){.begun_ns = kl_clock_mono_ns(),
-        .deadline_ns = kl__deadline_shorten(&x->run->ctx, KL__TXN_READ_NS - x->read_ns),
-        .read_ns = x->read_ns};
+struct kl__metered_work kl__txn_begin_metered(struct kl__txn *x) {
+    const struct kl__metered_work work = {.begun = kl_meter_mark(),
+        .outer = kl__limit_steps(&x->run->ctx, KL__TXN_READ_STEPS - x->read_steps),
+        .read_steps = x->read_steps};
+    kl_meter_add(KL__STATEMENT_STEPS);
+    return work;
 }
 
-enum kl_rc kl__txn_end_timed(struct kl__txn *x, struct kl__timed_work work, enum kl_rc rc) {
-    x->read_ns = work.read_ns + kl_clock_mono_ns() - work.begun_ns; /* replaces what the nested periods have added */
-    return kl__deadline_restore(&x->run->ctx, work.deadline_ns, rc);
+enum kl_rc kl__txn_end_metered(struct kl__txn *x, struct kl__metered_work work, enum kl_rc rc) {
+    x->read_steps = work.read_steps + kl_meter_since(work.begun); /* replaces what the nested periods have added */
+    return kl__restore_limits(&x->run->ctx, work.outer, rc);
 }

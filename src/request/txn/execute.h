@@ -9,6 +9,7 @@
 #ifndef KL_REQUEST_TXN_EXECUTE_H
 #define KL_REQUEST_TXN_EXECUTE_H
 
+#include "request/attempt.h"
 #include "request/txn/stages.h"
 #include "txn/dml/trigger_queue.h"
 
@@ -58,14 +59,15 @@ static inline struct kl__stmt *kl__with_item(struct kl__stmt *s) { return s->ste
  * reuses the mark of an enclosing call. Pass the result, which may be NULL, to kl__workspace_pop_mark. */
 struct kl__read_mark *kl__txn_isolate_reads(struct kl__txn *x, const struct kl_bound *b);
 
-/* A period of work that counts against the time for which a transaction may use a writer thread. Periods can nest. */
-struct kl__timed_work {
-    int64_t begun_ns;
-    int64_t deadline_ns, read_ns; /* the statement's deadline and x->read_ns at that time */
+/* A period of work that counts against the steps that a transaction may do on a writer thread. Periods can nest. */
+struct kl__metered_work {
+    struct kl_meter_mark begun;
+    struct kl__outer_limits outer;
+    int64_t read_steps; /* x->read_steps at the beginning */
 };
-/* Shortens the statement's deadline to the rest of KL__TXN_READ_NS. */
-struct kl__timed_work kl__txn_begin_timed(struct kl__txn *x);
-/* Counts the elapsed time, and restores the deadline. Returns rc, or KL_E_NEEDS_POOL if that time has run out. */
-enum kl_rc kl__txn_end_timed(struct kl__txn *x, struct kl__timed_work work, enum kl_rc rc);
+/* Limits the statement to the rest of KL__TXN_READ_STEPS. */
+struct kl__metered_work kl__txn_begin_metered(struct kl__txn *x);
+/* Counts the steps, and restores the limits. Returns rc, or KL_E_NEEDS_POOL if the steps have run out. */
+enum kl_rc kl__txn_end_metered(struct kl__txn *x, struct kl__metered_work work, enum kl_rc rc);
 
 #endif

@@ -6,7 +6,7 @@
  * same path as for other transactions (stages.c).
  *
  * A statement starts on the event loop, unless its plan is large or txn/loop_limits.h prevents it. If it would block
- * or exceeds LOOP_NS, it is rolled back, and runs again in the query pool.
+ * or exceeds LOOP_STEPS, it is rolled back, and runs again in the query pool.
  *
  * Until a serializable transaction writes or locks a row, it keeps its first snapshot instead, and cannot conflict.
  *
@@ -38,8 +38,8 @@
 #include "txn/open_copy.h"
 #include "txn/validate.h"
 
-#define LOOP_NS 2000000
-#define YIELD_NS 250000 /* after a longer statement, other connections run before the next one of a pipeline */
+#define LOOP_STEPS 2000000
+#define YIELD_STEPS 250000 /* after a longer statement, other connections run before the next one of a pipeline */
 #define LOOP_SCRATCH_BYTES ((size_t)64 << 20)
 
 static const char conflict_message[] = "could not serialize access: another transaction has changed data that this "
@@ -368,8 +368,8 @@ static enum kl_rc attempt_on_loop(struct kl__run *r) {
     kl__attempt_begin(&attempt, &r->ctx);
 
     size_t n_locks = r->open->locker.n_locks;
-    int64_t deadline_ns = kl__deadline_shorten(&r->ctx, LOOP_NS);
-    enum kl_rc rc = kl__deadline_restore(&r->ctx, deadline_ns, lock_and_run(r));
+    const struct kl__outer_limits outer = kl__limit_steps(&r->ctx, LOOP_STEPS);
+    enum kl_rc rc = kl__restore_limits(&r->ctx, outer, lock_and_run(r));
     if (kl__needs_pool(rc) && attempt.moves.n > 0) {
         kl__locks_release_after(&r->open->locker, n_locks); /* others may get the IDs that are given back */
     }
@@ -383,7 +383,7 @@ static enum kl_rc attempt_on_loop(struct kl__run *r) {
 /* Runs the current statement here or in the query pool. statement_done follows, possibly before this returns. */
 static void start_statement(struct kl__run *r) {
     struct kl__txn *x = r->txn;
-    int64_t begun_ns = kl_clock_mono_ns();
+    const struct kl_meter_mark begun = kl_meter_mark();
     r->current = x->from;
     bool is_short = may_run_on_loop(r), fits = is_short && kl__workspace_fits_loop(r->open->ws);
     r->rc = fits ? attempt_on_loop(r) : KL_E_NEEDS_POOL;
@@ -404,7 +404,7 @@ static void start_statement(struct kl__run *r) {
     release_leftovers(r);
 
     /* If more statements can follow, other requests run first. That also bounds the depth of the stack. */
-    if (r->rc == KL_OK && x->to == r->n_stmts && r->do_block == NULL && kl_clock_mono_ns() - begun_ns < YIELD_NS) {
+    if (r->rc == KL_OK && x->to == r->n_stmts && r->do_block == NULL && kl_meter_since(begun) < YIELD_STEPS) {
         statement_done(r);
     } else {
         kl__run_to_loop(r, statement_done);

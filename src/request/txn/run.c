@@ -207,9 +207,8 @@ static enum kl_rc run_timed(
     return rc;
 }
 
-/* Runs a statement on a writer thread, where it blocks other writes, and returns KL_E_NEEDS_POOL if it reads rows for
- * too long. INSERT is limited by the bytes that the transaction has written and by the steps of its expressions,
- * instead of by time. */
+/* Runs a statement on a writer thread, where it blocks other writes, and returns KL_E_NEEDS_POOL if it reads too
+ * much. INSERT is instead limited by the bytes that the transaction has written and by the steps of its expressions. */
 static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl_err *err) {
     if (s->bound.plan->kind == KL_PLAN_INSERT) {
         if (x->insert_steps + x->entry.bytes > SHORT_STEPS) {
@@ -220,8 +219,8 @@ static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__wr
         return KL_OK;
     }
 
-    const struct kl__timed_work work = kl__txn_begin_timed(x);
-    return kl__txn_end_timed(x, work, run_timed(x, s, w, w->worker, err));
+    const struct kl__metered_work work = kl__txn_begin_metered(x);
+    return kl__txn_end_metered(x, work, run_timed(x, s, w, w->worker, err));
 }
 
 /* ---- running all statements ---- */
@@ -366,7 +365,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     /* This may be a repeated attempt, whose results and totals replace those of the previous one. */
     kl__results_clear(&x->results);
     x->entry.writes = x->matched = 0;
-    x->read_ns = 0;
+    x->read_steps = 0;
     x->insert_steps = 0;
     x->entry.bytes = 0;
     r->request->sink = &x->results.sink;

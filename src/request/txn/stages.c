@@ -6,8 +6,8 @@
  *
  *   SHORT        Key lookups and small writes run in order on the writer that owns their shards, as one command over
  *                the store and the pending batch, so no other write can intervene. Reads are limited to
- *                KL__TXN_READ_NS and expressions to a few steps. A transaction that exceeds these limits or needs
- *                archived rows moves to OPTIMISTIC.
+ *                KL__TXN_READ_STEPS and expressions to KL_BRIEF_STEPS. A transaction that exceeds these limits or
+ *                needs archived rows moves to OPTIMISTIC.
  *   OPTIMISTIC   The statements run in the query pool, and the commit validates the read set (optimistic.c).
  *   READING      A transaction without writes runs in the query pool at one snapshot.
  *

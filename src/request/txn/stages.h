@@ -13,7 +13,7 @@
 #include "txn/footprint.h"
 #include "txn/txn.h"
 
-#define KL__TXN_READ_NS 5000000 /* total time that a transaction's reads and triggers may take on a writer thread */
+#define KL__TXN_READ_STEPS 5000000 /* total work of a transaction's reads and triggers on a writer thread */
 
 /* The stage of a transaction. stages.c has the state diagram and the table of allowed transitions. */
 enum kl__txn_stage {
@@ -57,8 +57,8 @@ struct kl__txn {
     struct kl__workspace *ws;
     struct kl__txn_statement *statement; /* the innermost running statement (execute.h), or NULL */
     int64_t change;                      /* ID of the commit in the history; 0 if there is none */
-    uint64_t matched; /* number of rows that the writes changed or found to have the new values already */
-    int64_t read_ns;  /* time spent on reads while running on the writer thread */
+    uint64_t matched;   /* number of rows that the writes changed or found to have the new values already */
+    int64_t read_steps; /* work of reads while running on the writer thread */
     /* evaluation steps spent on the expressions of INSERT statements while running on the writer thread */
     uint64_t insert_steps;
 };

@@ -10,6 +10,8 @@
 #include "sql/expr/key.h"
 #include "sql/plan/earlier_rows.h"
 
+#define KEY_STEPS 30 /* cost of comparing an expression with a key */
+
 /* ---- expressions that are constant within a group ---- */
 
 static bool is_in_all_sets(const struct kl_grouping *g, size_t key) {
@@ -113,7 +115,7 @@ static enum kl_rc resolve(
     if (e == NULL) {
         return KL_OK;
     }
-    KL_TRY(kl_sql__work(1 + g->n_keys + g->n_sets, err));
+    KL_TRY(kl_sql__work(1 + KEY_STEPS * g->n_keys + g->n_sets, err));
     size_t key = kl_sql__find_key(g, e);
     if (key < g->n_keys) {
         const struct kl_agg stored = {.kind = KL_AGG_KEY, .arg = g->keys[key], .type = e->type, .key = (unsigned)key};

@@ -10,13 +10,6 @@
 #define TOKEN_BYTES 200
 #define LARGE_BYTES ((size_t)2 << 20) /* size of a parse tree above which the process's available memory is checked */
 
-/* Sanitizer builds are slower, so their time limit is scaled up to accept the same statements. */
-#if defined(__SANITIZE_ADDRESS__) || defined(__SANITIZE_THREAD__)
-#define SLOWDOWN 20
-#else
-#define SLOWDOWN 1
-#endif
-
 static __thread struct kl_sql_budget *current;
 
 /* Returns the error of an exhausted budget, or KL_OK. */
@@ -28,8 +21,8 @@ static enum kl_rc budget_error(struct kl_sql_budget *b, struct kl_err *err) {
     case KL_OK:
         return KL_OK;
     case KL_E_COSTLY:
-        kl_fail(err, KL_E_COSTLY, "statement is too complex: planning exceeds its limit of %lld ms",
-            (long long)b->cpu_ns / 1000000);
+        kl_fail(err, KL_E_COSTLY, "statement is too complex: planning exceeds its limit of about %lld ms",
+            (long long)b->max_steps / 1000000);
         kl_err_hint(err, "Use fewer tables, conditions or values.");
         return KL_E_COSTLY;
     case KL_E_NEEDS_POOL:
@@ -69,17 +62,17 @@ enum kl_rc kl_sql__budget_leave(struct kl_sql_budget *previous, enum kl_rc rc, s
     return rc;
 }
 
-/* Returns KL_OK if the budget allows `steps` more steps, and otherwise the reason why it does not. */
-static enum kl_rc check(struct kl_sql_budget *b, uint64_t steps) {
+/* Returns KL_OK if the budget allows the steps that have been reported, and otherwise the reason why it does not. */
+static enum kl_rc check(struct kl_sql_budget *b) {
     KL_TRY(kl_deadline_status(&b->until));
-    if (b->cpu_ns == 0) {
+    if (b->max_steps == 0) {
         return KL_OK;
     }
     int64_t now_ns = kl_clock_cpu_ns();
     if (b->cpu_end_ns == 0) {
-        b->cpu_end_ns = now_ns + b->cpu_ns * SLOWDOWN;
+        b->cpu_end_ns = now_ns + kl_meter_backstop_ns(b->max_steps);
     }
-    return now_ns + (int64_t)steps * SLOWDOWN > b->cpu_end_ns ? KL_E_COSTLY : KL_OK;
+    return b->steps > (uint64_t)b->max_steps || now_ns > b->cpu_end_ns ? KL_E_COSTLY : KL_OK;
 }
 
 enum kl_rc kl_sql__work(uint64_t steps, struct kl_err *err) {
@@ -88,10 +81,11 @@ enum kl_rc kl_sql__work(uint64_t steps, struct kl_err *err) {
         return KL_OK;
     }
     b->steps += steps;
-    if (b->rc == KL_OK && b->steps >= CHECK_STEPS) {
-        b->steps = 0;
-        b->rc = check(b, steps);
+    if (b->rc == KL_OK && b->steps - b->checked_steps >= CHECK_STEPS) {
+        b->checked_steps = b->steps;
+        b->rc = check(b);
     }
+    kl_meter_add(b->rc == KL_OK ? steps : 0);
     return budget_error(b, err);
 }
 
@@ -122,8 +116,8 @@ struct kl_steps *kl_sql__cast_steps(void) {
     if (b == NULL) {
         return NULL;
     }
-    if (b->cpu_ns > 0 && !b->casts.brief) {
-        b->casts = (struct kl_steps){.left = b->cpu_ns, .brief = true};
+    if (b->max_steps > 0 && !b->casts.brief) {
+        b->casts = (struct kl_steps){.left = b->max_steps, .brief = true};
     }
     b->casts.until = b->until;
     return &b->casts;

@@ -1,7 +1,7 @@
-/* The time and memory budget for parsing and binding.
+/* The budget of work and memory for parsing and binding.
  *
- * The parser and the binder report their work in steps of about a nanosecond. The step count only determines when the
- * clock, the deadline and the cancellation flag are checked, so work that is underestimated is still bounded.
+ * The parser and the binder report their work in steps of about a nanosecond. The thread's CPU time is the backstop
+ * (base/meter.h), so work that is underestimated is still bounded.
  *
  * Nearly every function of the binder charges the budget, and many have no access to the statement's context. The
  * current budget is therefore thread-local, and is set for the duration of kl_sql_bind. */
@@ -13,15 +13,15 @@
 
 #define KL_SQL_NODE_STEPS 200 /* cost of visiting one node of a parse tree, in steps of about a nanosecond */
 
-/* Limits on the time and memory for parsing and binding. A budget is used by one thread, and several statements may
+/* Limits on the work and memory for parsing and binding. A budget is used by one thread, and several statements may
  * share it. */
 struct kl_sql_budget {
-    int64_t cpu_ns;           /* CPU time after which binding fails with KL_E_COSTLY; 0: no limit */
+    int64_t max_steps;        /* work after which binding fails with KL_E_COSTLY; 0: no limit */
     struct kl_deadline until; /* deadline and cancellation */
     struct kl_charge *charge; /* memory account that is charged for parse trees; may be NULL */
     enum kl_rc rc;            /* output: KL_OK, or the error that exhausted the budget; never reset */
     /* The remaining fields are private. */
-    uint64_t steps; /* steps of work reported since the time limits were last checked */
+    uint64_t steps, checked_steps; /* the work so far, and when the limits were last checked */
     int64_t cpu_end_ns;
     size_t charged;
     struct kl_steps casts; /* see kl_sql__cast_steps */

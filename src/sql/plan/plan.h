@@ -592,8 +592,8 @@ struct kl_cte_result {
     struct kl_table *table;
     const struct kl_plan *plan; /* plan of the WITH item that produced the rows */
 };
-/* The CPU time limit for binding on an event loop, if the caller cannot move the work to the query pool. */
-#define KL_SQL_LOOP_ONLY_NS 50000000
+/* The limit for binding on an event loop, if the caller cannot move the work to the query pool. */
+#define KL_SQL_LOOP_ONLY_STEPS 50000000
 /* The rows that the name of a USER table stands for in a query. */
 enum kl_users_mode {
     KL_USERS_OWN,
