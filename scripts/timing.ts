@@ -28,7 +28,7 @@ type Rules = [pattern: RegExp, fault: string][];
 const CALL_RULES: Rules = [
   [/\.setDefault\w*Timeout$|^AbortSignal\.timeout$/g, TIMEOUT],
   [/^(sleep|delay|setTimeout|Atomics\.wait)$|\.waitForTimeout$/g, SLEEP],
-  [/^process\.(cpuUsage|resourceUsage)$|\.(cpuMs|threadCpuNs)$/g, CPU],
+  [/^process\.(cpuUsage|resourceUsage)$|\b(cpuMs|threadCpuNs|cpuNs)$/g, CPU],
   [/^process\.memoryUsage/g, MEMORY],
   [/^(performance\.now|process\.hrtime|assertTiming)/g, ELAPSED],
 ];
@@ -110,10 +110,16 @@ function load(file: string): Module {
   });
 }
 
-// Returns true for a call of test() or describe() that only the long lists run.
-const declaresLongList = ({ type, arguments: args }: Node): boolean =>
-  type === 'CallExpression' &&
-  args[1]?.properties?.some(({ key, value }: Node) => key?.name === 'list' && value.type === 'StringLiteral');
+// Returns true if the options of a test, or the constant that they name or spread, choose one of the long lists.
+function hasLongList(file: string, options: Node | undefined): boolean {
+  if (options?.type === 'Identifier') {
+    const init = load(file).declarations.get(options.name)?.declarations?.[0].init;
+    return hasLongList(file, init?.expression ?? init); // `as const` wraps the object
+  }
+  return (options?.properties ?? []).some(({ key, value, argument }: Node) =>
+    argument ? hasLongList(file, argument) : key.name === 'list' && value.type === 'StringLiteral',
+  );
+}
 
 // A timer without a delay only yields, and one of PATIENCE_MS only ends a test that has failed. eventually() names
 // that parameter `patienceMs`, and its callers are checked.
@@ -144,7 +150,7 @@ function checkNode(file: string, source: string, node: Node): void {
 }
 
 // Each call of these helpers is reported, instead of their definitions.
-const TIMING_HELPERS = ['sleep', 'assertTiming'];
+const TIMING_HELPERS = ['sleep', 'assertTiming', 'cpuNs', 'cpuMs', 'threadCpuNs'];
 
 const visited = new Set<Node>();
 
@@ -158,7 +164,8 @@ function visitName(file: string, name: string): void {
 
 // Checks a node, and all declarations that it uses.
 function visit(file: string, node: Node): void {
-  if (visited.has(node) || declaresLongList(node)) return;
+  const isHelper = node.type === 'ClassMethod' && TIMING_HELPERS.includes(node.key.name);
+  if (visited.has(node) || isHelper || (node.type === 'CallExpression' && hasLongList(file, node.arguments[1]))) return;
   visited.add(node);
   const { source } = load(file);
   if (node.type === 'Identifier') visitName(file, node.name);

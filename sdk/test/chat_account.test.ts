@@ -18,6 +18,8 @@ import { Socket } from '../../tests/it/lib/ws.js';
 import { openBrowser } from './lib/browser.js';
 import { startModel } from './lib/openai.js';
 import { createChat, openDevice, password, visit } from './lib/team_chat.js';
+import { settle } from '../../tests/it/lib/settle.js';
+import { workOf } from '../../tests/it/lib/work.js';
 
 const long = { list: 'test-long', timeout: 600_000 } as const;
 const SCREENS = {
@@ -416,15 +418,15 @@ test('a search for a rare word does not grow with the room', { ...long, singleGr
     }
     const rounds: number[] = []; // The first searches update the index.
     for (let round = 0; round < 6; round++) {
-      const before = server.threadCpuNs();
-      for (let i = 0; i < 20; i++) assert.equal((await ada.sql(page.SEARCH as string, [1, 'kube', null])).length, 1);
-      rounds.push((server.threadCpuNs() - before) / 20e6);
+      await settle(server);
+      const search = async () => assert.equal((await ada.sql(page.SEARCH as string, [1, 'kube', null])).length, 1);
+      rounds.push((await workOf(server, search)).steps);
     }
-    t.diagnostic(`${messages} messages: ${rounds.map((ms) => ms.toFixed(2))} ms of CPU time for each search`);
+    t.diagnostic(`${messages} messages: ${rounds} steps for each search`);
     return rounds.sort((a, b) => a - b)[2];
   }
   const [small, large] = [await measure(10_000), await measure(100_000)];
-  assert.ok(large <= 2 * small, `${small} ms and ${large} ms`);
+  assert.ok(large <= 2 * small, `${small} and ${large} steps`);
 });
 
 test('a search does not read the messages of other rooms', { ...long, singleGroup: 'timing' }, async (t) => {
@@ -438,20 +440,19 @@ test('a search does not read the messages of other rooms', { ...long, singleGrou
     const costs: number[] = [];
     for (const words of ['-note', 'zzz or -note', 'kube', 'k', 'the']) {
       const rounds: number[] = []; // The first searches update the index.
-      for (let round = 0; round < 20; round++) {
-        const before = server.threadCpuNs();
-        assert.equal((await ada.sql(page.SEARCH as string, [1, words, null])).length, 0);
-        rounds.push((server.threadCpuNs() - before) / 1e6);
+      for (let round = 0; round < 5; round++) {
+        await settle(server);
+        const search = async () => assert.equal((await ada.sql(page.SEARCH as string, [1, words, null])).length, 0);
+        rounds.push((await workOf(server, search)).steps);
       }
-      costs.push(rounds.sort((a, b) => a - b)[5]);
+      costs.push(Math.min(...rounds));
     }
     return costs;
   }
   await fill(1, 'Note', 1500);
   const alone = await measure();
   for (let i = 0; i < 6; i++) await fill(2, 'The Kubernetes #1', 5000);
-  await measure(); // The server is still indexing the new messages, which would count as CPU time.
   const shared = await measure();
-  t.diagnostic(`${alone.map((ms) => ms.toFixed(1))} ms, then ${shared.map((ms) => ms.toFixed(1))} ms`);
-  shared.forEach((ms, i) => assert.ok(ms <= 2 * alone[i] + 1, `${alone[i]} ms and ${ms} ms`));
+  t.diagnostic(`${alone} steps, then ${shared}`);
+  shared.forEach((steps, i) => assert.ok(steps <= 2 * alone[i] + 1e6, `${alone[i]} and ${steps} steps`));
 });

@@ -34,6 +34,8 @@ const SCENARIO_SECONDS: Record<string, number> = {
   'long/slow_groups': 300,
   'long/soak': 410,
   'long/sqlsmith': 420,
+  'thresholds/cost': 600,
+  'thresholds/unread': 600,
 };
 
 interface Options extends Partial<LongJob> {

@@ -1,8 +1,9 @@
 # The servers that the tests run, in BUILD/tests. They link the same libraries as the released server.
 function(kl_test_server target name)
-    add_executable(${target} arm_faults.c cpu_count.c settle.c skip_time.c sparse_files.c ${ARGN}
+    add_executable(${target} arm_faults.c cpu_count.c settle.c skip_time.c sparse_files.c work.c ${ARGN}
         ${CMAKE_SOURCE_DIR}/src/server/main.c)
-    target_link_options(${target} PRIVATE LINKER:--wrap=kl_cpu_count,--wrap=kl_server_run,--wrap=kl_server_stop)
+    target_link_options(${target} PRIVATE LINKER:--wrap=kl_cpu_count,--wrap=kl_server_run,--wrap=kl_server_stop
+        LINKER:--wrap=pthread_setname_np)
     if(KL_SANITIZE STREQUAL "thread")
         target_sources(${target} PRIVATE ${CMAKE_SOURCE_DIR}/src/server/tsan.c)
     endif()

@@ -1,10 +1,12 @@
 /* Lets tests/it/lib/settle.ts wait until a test server has no background work. Only the test servers link this file.
  *
- * A thread listens on the Unix socket that KL_SETTLE_SOCKET names. For each connection, it makes the server check its
- * timers, waits until the server is idle or WAIT_MS have passed, and responds with one JSON object.
+ * A thread listens on the Unix socket that KL_SETTLE_SOCKET names. It reads one letter from each connection, and
+ * responds with one JSON object. For `w`, that is the report of work.c. Otherwise, it makes the server check its
+ * timers, and waits until the server is idle or WAIT_MS have passed.
  *
  * Work moves between threads while they are inspected, so the server counts as idle only if two consecutive surveys
  * find nothing busy, and no task has started and nothing was committed between them. */
+#include "base/meter.h"
 #include "kv/kv.h"
 #include "net/core/internal.h"
 #include "os/pool_activity.h"
@@ -14,6 +16,7 @@
 #include "storage/jobs/jobs_internal.h"
 #include "storage/writer/matcher.h"
 #include "storage/writer/shard_map.h"
+#include "work.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -38,8 +41,39 @@ static int listener;
 
 struct survey {
     char busy[16];     /* the name of a component that has work, or empty */
-    uint64_t progress; /* increases with each task of a pool and with each commit */
+    uint64_t progress; /* increases with each task of a pool, each commit and each step of a loop */
 };
+
+struct barrier {
+    struct kl_task task;
+    sem_t ended;
+    uint64_t steps; /* of the thread that has run the task */
+};
+
+static void end_barrier(struct kl_task *t) {
+    struct barrier *b = KL_CONTAINER_OF(t, struct barrier, task);
+    b->steps = kl_meter.steps;
+    sem_post(&b->ended);
+}
+
+static void await_barrier(struct barrier *b) {
+    KL_MUST(TEMP_FAILURE_RETRY(sem_wait(&b->ended)) == 0);
+    sem_destroy(&b->ended);
+}
+
+/* Waits until each event loop has read its sockets and run its due timers. A task can run in the middle of an
+ * iteration, so it takes three to span a whole one. Returns a number that increases with the loops' work. */
+static uint64_t turn_loops(struct kl_net *net) {
+    uint64_t steps = 0;
+    for (unsigned i = 0; i < 3 * net->n_loops; i++) {
+        struct barrier b = {.task.run = end_barrier};
+        sem_init(&b.ended, 0, 0);
+        kl_loop_post(net->loops[i % net->n_loops].loop, &b.task);
+        await_barrier(&b);
+        steps += b.steps;
+    }
+    return steps;
+}
 
 static void report_if(struct survey *s, bool is_busy, const char *name) {
     if (is_busy) {
@@ -61,8 +95,9 @@ static void survey_pool(void *ctx, const struct kl_pool_activity *pool) {
     report_if(s, pool->is_busy, pool->name);
 }
 
-static struct survey survey(struct kl_engine *e) {
-    struct survey s = {0};
+static struct survey survey(struct kl_server *server) {
+    struct kl_engine *e = server->engine;
+    struct survey s = {.progress = turn_loops(server->net)};
     for (struct kl__writer *w = e->writers; w < e->writers + e->n_writers; w++) {
         /* A writer blocks on its mailbox only after it has ended all commits and posted the timers that are due. */
         pthread_mutex_lock(&w->box.lock);
@@ -87,29 +122,6 @@ static void wake_writers(struct kl_engine *e) {
     }
 }
 
-struct barrier {
-    struct kl_task task;
-    sem_t ended;
-};
-
-static void end_barrier(struct kl_task *t) { sem_post(&KL_CONTAINER_OF(t, struct barrier, task)->ended); }
-
-static void await_barrier(struct barrier *b) {
-    KL_MUST(TEMP_FAILURE_RETRY(sem_wait(&b->ended)) == 0);
-    sem_destroy(&b->ended);
-}
-
-/* Waits until each event loop has read its sockets and run its due timers. A task can run in the middle of an
- * iteration, so it takes three to span a whole one. */
-static void turn_loops(struct kl_net *net) {
-    for (unsigned i = 0; i < 3 * net->n_loops; i++) {
-        struct barrier b = {.task.run = end_barrier};
-        sem_init(&b.ended, 0, 0);
-        kl_loop_post(net->loops[i % net->n_loops].loop, &b.task);
-        await_barrier(&b);
-    }
-}
-
 /* Waits until this node has applied all committed entries. Returns false if its group has no leader. */
 static bool catch_up(struct kl_raft *cluster) {
     struct barrier b = {.task.run = end_barrier};
@@ -123,21 +135,19 @@ static bool catch_up(struct kl_raft *cluster) {
 /* Waits until the server is idle or WAIT_MS have passed, and appends the response. */
 static void settle(struct kl_server *server, struct kl_buf *response) {
     struct kl_engine *e = server->engine;
-    turn_loops(server->net);
     wake_writers(e);
     bool has_caught_up = e->cluster == NULL || catch_up(e->cluster);
-    struct survey s = survey(e);
+    struct survey s = survey(server);
     for (int64_t until_ms = kl_real_time_ms() + WAIT_MS;;) {
         const struct survey previous = s;
-        turn_loops(server->net);
-        s = survey(e);
+        s = survey(server);
         report_if(&s, previous.busy[0] != '\0', previous.busy);
         report_if(&s, s.busy[0] == '\0' && s.progress != previous.progress, "new work");
         if (s.busy[0] == '\0' || kl_real_time_ms() >= until_ms) {
             break;
         }
         usleep(POLL_US);
-        s = survey(e);
+        s = survey(server);
     }
     report_if(&s, !has_caught_up, "read barrier");
     kl_buf_printf(response, "{\"busy\":\"%s\",\"progress\":%" PRIu64 ",\"group\":%u,\"leads\":%s,\"feed\":%" PRIu64 "}",
@@ -145,12 +155,17 @@ static void settle(struct kl_server *server, struct kl_buf *response) {
         (uint64_t)e->sharding->feed_position);
 }
 
-static void *serve(void *server) {
+static void *serve(void *ctx) {
+    struct kl_server *server = ctx;
     kl_thread_name("settle");
     for (int fd; (fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC)) >= 0; close(fd)) {
         kl_auto_buf response = {0};
+        char command = '\0';
+        (void)!recv(fd, &command, 1, 0);
         pthread_mutex_lock(&lock);
-        if (!is_stopping) {
+        if (!is_stopping && command == 'w') {
+            report_work(server->budget, &response);
+        } else if (!is_stopping) {
             settle(server, &response);
         }
         pthread_mutex_unlock(&lock);

@@ -195,6 +195,9 @@ function readThreadFile(thread: string, name: string): string | undefined {
   }
 }
 
+/** Returns true if a thread that Server.threads() has listed runs, or waits for a processor or a disk. */
+export const isRunnable = (thread: string): boolean => /\) [RD] /.test(readThreadFile(thread, 'stat') ?? '');
+
 /** Returns the total processor time, in nanoseconds, of threads that Server.threads() has listed. */
 export const cpuNs = (threads: string[]): number =>
   threads.reduce((sum, thread) => sum + parseInt(readThreadFile(thread, 'schedstat') ?? '0', 10), 0);
@@ -236,9 +239,8 @@ export class Server {
   /** Returns the path of the log, once the server has written the lines that it has queued so far. */
   get logFile(): string {
     const loggers = this.alive() ? this.threads('logger') : [];
-    const isWriting = (thread: string) => /\) [RD] /.test(readThreadFile(thread, 'stat') ?? '');
-    while (loggers.some(isWriting)) {
-      // The getter is synchronous, and each probe is a system call, which lets the logger run.
+    while (loggers.some(isRunnable)) {
+      // The getter is synchronous, so it must poll.
     }
     return join(this.dir, 'server.log');
   }

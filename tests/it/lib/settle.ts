@@ -23,9 +23,14 @@ export function runningNodes(servers: Servers): Server[] {
   return all.flatMap((server) => server.nodes).filter((node) => node.alive());
 }
 
+/** Sends a command to a test server, and returns its response. */
+export function ask<T>(node: Server, command: 'settle' | 'work'): Promise<T> {
+  return json(connect(join(node.dir, SETTLE_SOCKET)).end(command[0])) as Promise<T>;
+}
+
 /** Waits for each node to be idle, and returns their progress. Throws if one stays busy, or waits for another. */
 async function survey(nodes: Server[]): Promise<number[]> {
-  const all = (await Promise.all(nodes.map((node) => json(connect(join(node.dir, SETTLE_SOCKET)))))) as Survey[];
+  const all = await Promise.all(nodes.map((node) => ask<Survey>(node, 'settle')));
   for (const [i, { busy, group, feed }] of all.entries()) {
     assert.equal(busy, '', `${nodes[i].url} does not settle: ${busy}`);
     assert.ok(

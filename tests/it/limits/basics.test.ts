@@ -1,7 +1,5 @@
 // Tests size limits. Large requests within the limits succeed. A request that is too large, too deeply nested or too
 // slow fails with an error that names the limit, and does not affect other requests.
-//
-// Runs alone: it compares the execution times of statements.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -9,16 +7,16 @@ import { Agent, request } from 'node:http';
 import { connect } from 'node:net';
 import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
-import { assertTiming, eventually, sleep } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { isSanitized, Server, underTsan } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
+import { workOf } from '../lib/work.js';
 
 let server: Server;
 let root: Client;
 before(async () => {
   server = await Server.start({
     config: {
-      'execution.statement_timeout_ms': 3000,
       'execution.query_memory_bytes': 67108864,
       'execution.max_parameters': 50,
       'execution.max_parameter_size_bytes': 4194304,
@@ -172,29 +170,9 @@ describe('size limits', { concurrency: false }, () => {
     assert.equal(await root.value(`SELECT COUNT(*) FROM l.t WHERE id IN (${list})`), '20000');
     assert.equal(await root.value(`SELECT COUNT(*) FROM l.t WHERE id NOT IN (${list})`), '30000');
   });
-  test('a slow statement times out without blocking other statements', {
-    list: 'qualify',
-    timeout: 60_000,
-  }, async () => {
-    const started = Date.now();
-    const slow = root.fail(
-      "SELECT COUNT(*) FROM l.t a, l.t b WHERE a.v || b.v = 'x'",
-      'SQL_EXECUTION_ERROR',
-      /time|cancel/i,
-    );
-    let others = 0;
-    while (Date.now() - started < 2000) {
-      await root.ok('SELECT v FROM l.t WHERE id = 5');
-      others++;
-      await sleep(5); // Yields the CPU to the slow statement.
-    }
-    assertTiming(others > 100, `only ${others} short statements in two seconds during a slow one`);
-    await slow;
-    assert.ok(Date.now() - started < 10_000, `${Date.now() - started} ms`);
-  });
   test('a client disconnect cancels the running statement', async () => {
     const single = await Server.start({
-      config: { 'execution.statement_timeout_ms': 60_000, 'execution.query_threads': 1 },
+      config: { 'execution.statement_timeout_ms': 0, 'execution.query_threads': 1 },
     });
     try {
       const r = single.root();
@@ -209,12 +187,12 @@ describe('size limits', { concurrency: false }, () => {
           sql: "SELECT COUNT(*) FROM l.t a, l.t b, l.t c WHERE (a.id + b.id + c.id)::TEXT = 'x'",
         }),
       }).catch(() => undefined);
-      setTimeout(() => leave.abort(), 500);
+      const running = "SELECT count(*) FROM system.queries WHERE state = 'running' AND sql LIKE '%l.t c%'";
+      await eventually(async () => assert.equal(await r.value(running), '1'));
+      leave.abort();
       await gone;
-      const started = Date.now();
       // This join can run only if the server's single query thread has been released.
       await r.ok('SELECT COUNT(*) FROM l.t a JOIN l.t b USING (id)');
-      assert.ok(Date.now() - started < 8000, `${Date.now() - started} ms`);
     } finally {
       await single.stop();
     }
@@ -293,7 +271,7 @@ describe('size limits', { concurrency: false }, () => {
       ],
     ];
     for (const [sql, code, message, params] of limits) {
-      await root.fail(params ? sql : `SET statement_timeout = '1min'; ${sql}`, code, message, params);
+      await root.fail(sql, code, message, params);
       await alive(sql.slice(0, 200));
     }
     assert.equal(await root.value('SELECT COUNT(*) FROM l.s'), '0', 'the failed statements inserted no rows');
@@ -312,7 +290,7 @@ describe('size limits', { concurrency: false }, () => {
   test('long machine-generated statements succeed unless they are nested too deeply', async () => {
     await root.all(`CREATE TABLE l.j (id INT PRIMARY KEY, v TEXT) WITH (TYPE='SHARED');
       INSERT INTO l.j VALUES (1, 'x')`);
-    const value = async (sql: string) => (await root.all(`SET statement_timeout = '1min'; ${sql}`))[1]!.rows![0]![0];
+    const value = async (sql: string) => await root.value(sql);
     const many = (n: number, part: (i: number) => string) => Array.from({ length: n }, (_, i) => part(i)).join('');
     const joined = many(3000, () => ' || v');
     assert.equal(await value(`SELECT length(v${joined}) FROM l.j`), 3001);
@@ -354,20 +332,21 @@ describe('size limits', { concurrency: false }, () => {
     }
     await alive('views that double');
   });
-  test('deleting the rows of a STREAM table is about as fast as inserting them', async () => {
-    const start = performance.now();
+  test('deleting the rows of a STREAM table is about as much work as inserting them', async () => {
     await root.ok(
       "CREATE TABLE l.signs (id BIGINT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600, " +
         'MAX_BUFFER = 100000)',
     );
-    for (let i = 0; i < 5; i++) {
-      await root.ok(`INSERT INTO l.signs SELECT ${i * 20000} + i, 'typing' FROM generate_series(1, 20000) AS g(i)`);
-    }
-    const filled = performance.now();
-    await root.ok('DELETE FROM l.signs WHERE id % 2 = 0');
-    await root.ok('DELETE FROM l.signs WHERE id IN (SELECT id FROM l.signs WHERE id > 10)');
-    const took = performance.now() - filled;
-    assertTiming(took < 3 * (filled - start), `${took} ms, after ${filled - start} ms for its rows`);
+    const inserting = await workOf(server, async () => {
+      for (let i = 0; i < 5; i++) {
+        await root.ok(`INSERT INTO l.signs SELECT ${i * 20000} + i, 'typing' FROM generate_series(1, 20000) AS g(i)`);
+      }
+    });
+    const deleting = await workOf(server, async () => {
+      await root.ok('DELETE FROM l.signs WHERE id % 2 = 0');
+      await root.ok('DELETE FROM l.signs WHERE id IN (SELECT id FROM l.signs WHERE id > 10)');
+    });
+    assert.ok(deleting.steps < 3 * inserting.steps, `${deleting.steps} steps, after ${inserting.steps} for its rows`);
     assert.equal(await root.value("SELECT string_agg(id::TEXT, ' ' ORDER BY id) FROM l.signs"), '1 3 5 7 9');
   });
   test('unauthenticated clients that use up all connections do not make writes fail', async () => {

@@ -1,17 +1,15 @@
 // Tests that every stage of a statement has a budget: binding, execution on an event loop or a writer thread, and
 // output.
-//
-// To determine which thread did the work, the tests compare the threads' CPU times, which do not depend on machine
-// load.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { after, before } from 'node:test';
 import { Hostile, startTarget } from '../lib/hostile.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
-import { isSanitized, type Server } from '../lib/server.js';
+import type { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { describe, test } from '../lib/test.js';
 import { bind, execute, parse, PASSWORD, query, sync, Wire } from '../lib/wire.js';
+import { assertInPool, workOf } from '../lib/work.js';
 import { Socket, type Message } from '../lib/ws.js';
 
 let server: Server;
@@ -31,20 +29,6 @@ const list = (n: number, item: (i: number) => string, separator = ', ') =>
 const nested = (n: number, form: string, core: string): string =>
   n === 0 ? core : form.split('@').join(nested(n - 1, form, core));
 const connect = () => Wire.connect(server, { user: 'hostile', password: PASSWORD });
-
-// Checks that the query pool does more of the work of `action` than the event loops and writer threads. Sanitizer
-// builds have larger budgets, so there the action only runs.
-async function assertInPool(action: () => Promise<unknown>): Promise<void> {
-  const measure = () => [
-    server.threadCpuNs('loop') + server.threadCpuNs('writer'),
-    server.threadCpuNs('query'),
-    server.cpuMs() * 1e6,
-  ];
-  const start = measure();
-  await action();
-  const [shared, pool, all] = measure().map((ns, i) => ns - start[i]);
-  assert.ok(isSanitized || shared < Math.max(pool, all - shared), `${shared} of ${all} ns on loops and writers`);
-}
 
 describe('the expanded size of a query', () => {
   const tooLarge = /at most 32767 columns/;
@@ -110,20 +94,15 @@ describe('binding', () => {
   test('converts a large JSON parameter in the query pool', async () => {
     const wire = await connect();
     await wire.exec(parse('SELECT $1::jsonb IS NULL'), sync);
-    // Receiving the message costs as much as converting it, so all but its last byte arrive before the measurement.
     const message = bind([`[${'1,'.repeat(1 << 21)}1]`]);
-    await new Promise((done) => wire.socket.write(message.subarray(0, -1), done));
-    const port = wire.socket.localPort!.toString(16).toUpperCase().padStart(4, '0');
-    const queued = new RegExp(`:${port} (\\S+ )?01 (?!0{8}:0{8})`);
-    await eventually(() => assert.doesNotMatch(readFileSync('/proc/net/tcp', 'utf8'), queued));
-    await assertInPool(async () => assert.deepEqual(await wire.exec(message.subarray(-1), sync), ['2', 'Z I']));
+    await assertInPool(server, async () => assert.deepEqual(await wire.exec(message, sync), ['2', 'Z I']));
     wire.close();
   });
 
   test('moves to the query pool when it exceeds the budget of the event loop', async () => {
-    await assertInPool(() => user.fail(costly(), undefined, /"nothing" does not exist/));
+    await assertInPool(server, () => user.fail(costly(), undefined, /"nothing" does not exist/));
     const wire = await connect();
-    await assertInPool(async () => assert.match((await wire.exec(parse(costly()), sync)).join(), /42703/));
+    await assertInPool(server, async () => assert.match((await wire.exec(parse(costly()), sync)).join(), /42703/));
     assert.deepEqual(
       await wire.exec(parse(`${slowToBind()} OFFSET $1`), bind(['0']), execute(), sync),
       await wire.exec(parse('SELECT 1 LIMIT 0'), bind(), execute(), sync),
@@ -135,8 +114,10 @@ describe('binding', () => {
     const root = server.root();
     const change = () => `CREATE NAMESPACE n${serial++}`;
     const large = () => `SELECT ${serial++} IN (${list(8000, () => '0')}) AS n${serial}`;
-    await assertInPool(async () => assert.deepEqual((await root.all(`${change()}; ${large()}`))[1].rows, [[false]]));
-    await assertInPool(async () => {
+    await assertInPool(server, async () =>
+      assert.deepEqual((await root.all(`${change()}; ${large()}`))[1].rows, [[false]]),
+    );
+    await assertInPool(server, async () => {
       const results = await root.all(`${change()}; BEGIN; INSERT INTO big.log VALUES (1); ${large()}; COMMIT`);
       assert.deepEqual(results[3].rows, [[false]]);
     });
@@ -194,7 +175,7 @@ describe('execution', () => {
         Array(15).fill(100_000),
       );
       // Use a result that is too large to be sent, because sending it would be work for the event loop.
-      await assertInPool(() => user.fail(sql(170), undefined, /max_result_bytes|user_memory_bytes/));
+      await assertInPool(server, () => user.fail(sql(170), undefined, /max_result_bytes|user_memory_bytes/));
     });
   }
 
@@ -242,19 +223,21 @@ describe('execution', () => {
 });
 
 describe('the output of a PostgreSQL session', () => {
-  const resident = () => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) * 1024;
   const nulls = (columns: number, rows: number) =>
     `COPY (SELECT ${list(columns, () => 'NULL')} FROM generate_series(1, ${rows})) ` +
     `TO STDOUT (NULL '${'n'.repeat(24_000)}')`;
 
   test('is produced only as the client reads it', async () => {
     const wire = await connect();
-    await wire.rows('SELECT 1 FROM generate_series(1, 6000)');
-    const start = resident();
-    wire.send(query(nulls(1, 6000))); // the result is 144 MB
-    await wire.until('d');
-    wire.socket.pause();
-    assert.ok(resident() - start < 64 << 20, `${resident() - start} bytes`);
+    const { peakBytes } = await workOf(server, async () => {
+      wire.send(query(nulls(1, 6000))); // the result is 144 MB
+      await wire.until('d');
+      wire.socket.pause();
+      await settle(server);
+    });
+    assert.ok(peakBytes < 8 << 20, `${peakBytes} bytes`);
+    wire.socket.resume();
+    assert.equal((await wire.until()).filter(({ letter }) => letter === 'd').length, 5999);
     wire.close();
   });
 

@@ -6,6 +6,7 @@ import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
+import { assertInPool } from '../lib/work.js';
 import { Socket } from '../lib/ws.js';
 
 let server: Server;
@@ -26,19 +27,11 @@ async function create(ns: string, type: string): Promise<void> {
     CREATE TABLE ${ns}.t (id INT PRIMARY KEY, n INT, title TEXT) WITH (TYPE = ${type}); CREATE TOPIC ${ns}.q`);
 }
 
-/** Returns the processor time of the writers and of the whole server. */
-function cpuMs(): number[] {
-  return [server.threadCpuNs('writer') / 1e6, server.cpuMs()];
-}
-
 test('conditions of topic sources are evaluated by the statement, not by the writer', async () => {
   await create('source', "'USER'");
   await root.ok("ALTER TOPIC source.q ADD SOURCE source.t ON INSERT WHERE title ~* '(help|asap).*(help|now).*!'");
-  const before = cpuMs();
   const rows = Array.from({ length: 400 }, (_, i) => `(${i}, 0, repeat('help ', 800) || '${i === 7 ? '!' : ''}')`);
-  await ann.ok(`INSERT INTO source.t VALUES ${rows.join(', ')}`);
-  const [writers, all] = cpuMs().map((ms, i) => ms - before[i]);
-  assert.ok(writers < all / 2, `the writers used ${writers} of ${all} ms`);
+  await assertInPool(server, () => ann.ok(`INSERT INTO source.t VALUES ${rows.join(', ')}`));
   const messages = await root.objects('CONSUME FROM source.q FROM 0');
   assert.deepEqual(
     messages.map((m) => JSON.parse(m.payload as string).id),

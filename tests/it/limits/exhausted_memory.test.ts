@@ -7,7 +7,7 @@ import { armRunning, hold, replaceableFaults } from '../lib/faults.js';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
-import { Server } from '../lib/server.js';
+import { isRunnable, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { announce } from '../lib/unread.js';
 import { Socket } from '../lib/ws.js';
@@ -59,8 +59,7 @@ test('large results do not pile up while their event loop is busy', async () => 
   // Only the runs that occupy one of the 17 query threads may complete while the loop is held.
   await armRunning([server], ['rerun.delivery:1=', 'live.result:18']);
   await eventually(() => assert.match(server.log(), /fault point rerun\.delivery/));
-  let cpuNs = 0;
-  await eventually(() => assert.equal(cpuNs, (cpuNs = server.threadCpuNs('query'))));
+  await eventually(() => assert.deepEqual(server.threads('query').filter(isRunnable), []));
   const log = server.log();
   await runs.release();
   assert.doesNotMatch(log, /fault point live\.result/);

@@ -2,20 +2,23 @@
 // which the query pool encodes again arrives exactly once.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
-import { sleep } from '../lib/random.js';
-import { isSanitized, Server } from '../lib/server.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
 import { brief, query, Wire } from '../lib/wire.js';
+import { assertInPool } from '../lib/work.js';
 
 /** Returns a small value whose text has about 4^depth bytes. */
 const nested = (depth: number) => `${'ARRAY[ROW('.repeat(depth)}'"'${')]'.repeat(depth)}`;
 /** Returns an array that takes long to print, although its text is short. */
 const floats = (n: number) => `ARRAY(SELECT 0.5::float8 FROM generate_series(1, ${n}))`;
 
+const clock = adjustableClock();
 let server: Server, eve: Client, wire: Wire, agent: Agent;
 before(async () => {
-  server = await Server.start();
+  server = await Server.start({ env: clock.env, config: { 'performance.write_timeout': 0 } });
   await server.root().ok('CREATE USER TABLE t (id INT PRIMARY KEY, n INT, v FLOAT8[])');
   eve = await server.createUser('eve');
   await eve.ok(`INSERT INTO t SELECT i, 0, ${floats(10_000)} FROM generate_series(1, 8) g(i)`);
@@ -37,10 +40,7 @@ test('a small value with a long text is not printed on an event loop', async () 
     () => agent.rows(`SELECT ${nested(10)}`),
     () => agent.write(write(10)),
   ]) {
-    const start = server.threadCpuNs('loop');
-    await action();
-    const ms = (server.threadCpuNs('loop') - start) / 1e6;
-    assert.ok(isSanitized || ms < 60, `${ms} ms: ${action}`);
+    await assertInPool(server, action);
   }
 });
 
@@ -69,11 +69,15 @@ test('the timeout interrupts the encoding, and the error states if the write has
   await eve.ok(`INSERT INTO t VALUES (9, 0, ${floats(20_000)})`);
   await wire.rows('SET statement_timeout = 500');
   await assert.rejects(wire.rows(`SELECT ${columns} FROM t WHERE id = 9`), /57014/);
-  await assert.rejects(
+
+  await wire.rows("SET statement_timeout = '10min'");
+  const rejected = assert.rejects(
     wire.rows(`UPDATE t SET n = 1 WHERE id = 9 RETURNING ${columns}`),
     /54000 .*has committed.*statement timeout/,
   );
-  assert.equal(await eve.value('SELECT n FROM t WHERE id = 9'), 1);
+  await eventually(async () => assert.equal(await eve.value('SELECT n FROM t WHERE id = 9'), 1));
+  clock.jump({ minutes: 11 });
+  await rejected;
 });
 
 /** Returns a COPY whose query is fast, and whose output has 100 kB for each row. */
@@ -104,11 +108,11 @@ test('the timeout includes the formatting of COPY TO and FETCH', async () => {
 });
 
 test('the timeout of COPY TO excludes the waits for the client', async () => {
-  await wire.rows('SET statement_timeout = 1000');
+  await wire.rows("SET statement_timeout = '10min'");
   wire.send(query(copyNulls(300, 'text')));
   await wire.until('H');
   wire.socket.pause();
-  await sleep(1100); // longer than the timeout
+  await clock.advance({ minutes: 11 }, server);
   wire.socket.resume();
   const [lines, outcome] = await readCopy();
   assert.equal(lines, 300);

@@ -1,23 +1,26 @@
 // Tests that planning the subscriptions of hostile callers delays only those callers, in every protocol.
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { Agent } from '../lib/mcp.js';
-import { eventually, sleep } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { openSocket } from '../lib/realtime.js';
-import { cpuNs, Server } from '../lib/server.js';
+import { Server } from '../lib/server.js';
 import { authOk, clientOf } from '../lib/signup.js';
 import { connect, dataOf, secretKey, supabaseConfig } from '../lib/supabase.js';
 import { test } from '../lib/test.js';
 import { fieldsOf, query, Wire } from '../lib/wire.js';
+import { workOf } from '../lib/work.js';
 import { Socket } from '../lib/ws.js';
 
 async function deploy(t: TestContext, more = {}) {
   const config = { ...supabaseConfig, 'supabase.public_access': true, 'supabase.user_sql': true, 'server.workers': 1 };
-  const server = await Server.start({ config: { ...config, 'auth.allow_anonymous': true, ...more } });
+  const clock = adjustableClock();
+  const server = await Server.start({ env: clock.env, config: { ...config, 'auth.allow_anonymous': true, ...more } });
   t.after(() => server.stop());
   await eventually(() => server.root().ok('SELECT * FROM dba.realtime_presences'));
   await server.root().all('CREATE SHARED TABLE t (id INT PRIMARY KEY, meta JSONB); CREATE POLICY p ON t USING (true)');
-  return { server, ada: await server.createUser('ada'), eve: await server.createUser('eve') };
+  return { server, clock, ada: await server.createUser('ada'), eve: await server.createUser('eve') };
 }
 
 /** Returns a long JSON path that differs for each `n`, so that no plan is cached. */
@@ -37,18 +40,22 @@ for (const attacker of ['a user', 'a visitor'] as const) {
     await Promise.all(hostile.map((s) => s.subscribe(access_token, 't')));
 
     let n = 0;
-    const before = cpuNs(server.threads('loop'));
-    for (const s of hostile) {
-      for (let i = 0; i < 4; i++) {
-        const binding = () => ({ event: '*', schema: 'public', table: 't', filter: `${path(n++, '"')}->"b"=eq.1` });
-        s.send('phx_join', { access_token, config: { postgres_changes: Array.from({ length: 15 }, binding) } }, `${i}`);
+    const { sharedSteps } = await workOf(server, async () => {
+      for (const s of hostile) {
+        for (let i = 0; i < 4; i++) {
+          const binding = () => ({ event: '*', schema: 'public', table: 't', filter: `${path(n++, '"')}->"b"=eq.1` });
+          s.send(
+            'phx_join',
+            { access_token, config: { postgres_changes: Array.from({ length: 15 }, binding) } },
+            `${i}`,
+          );
+        }
       }
-    }
-    socket.subscribe('s', 'SELECT id FROM t');
-    await socket.sync();
-    assert.equal((await channel.subscribe(ada.token, 't')).status, 'ok');
-    const spentMs = (cpuNs(server.threads('loop')) - before) / 1e6;
-    assert.ok(spentMs < 1000, `the other user waited for ${spentMs} ms of the loop's CPU time`);
+      socket.subscribe('s', 'SELECT id FROM t');
+      await socket.sync();
+      assert.equal((await channel.subscribe(ada.token, 't')).status, 'ok');
+    });
+    assert.ok(sharedSteps < 1e9, `the other user waited for ${sharedSteps} steps`);
     const replies = hostile.flatMap((s) => s.messages.filter((m) => m.event === 'phx_reply' && m.ref !== '1'));
     assert.doesNotMatch(JSON.stringify(replies), /parse/);
     assert.ok(replies.length < 32, `${replies.length} joins were planned first`);
@@ -127,7 +134,7 @@ test('new claims close the sockets that exceed the budget', { singleGroup: 'serv
 test('a second token does not extend a stalled change of the caller', {
   singleGroup: 'server internals',
 }, async (t) => {
-  const { server, ada, eve } = await deploy(t);
+  const { server, clock, ada, eve } = await deploy(t);
   const [channel, ...hostile] = await Promise.all(Array.from({ length: 33 }, () => openSocket(server)));
   const config = (filter: (i: number) => string) => ({
     postgres_changes: Array.from({ length: 15 }, (_, i) => ({
@@ -147,21 +154,23 @@ test('a second token does not extend a stalled change of the caller', {
   await Promise.all(hostile.map((s) => s.find('ref', s.send('heartbeat', {}))));
   channel.send('access_token', { access_token: eve.token });
   channel.send('access_token', { access_token: ada.token });
-  await sleep(2500); // longer than the time for which the first caller's subscriptions may remain
+  await channel.find('ref', channel.send('heartbeat', {}));
+  clock.jump({ seconds: 2.5 }); // longer than the time for which the first caller's subscriptions may remain
   hostile.forEach((s) => s.ws.terminate());
   assert.match((await channel.find('event', 'phx_error')).reason, /could not be applied in time/);
   channel.ws.terminate();
 });
 
 test('messages that wait for planning are not counted as a burst', { singleGroup: 'server internals' }, async (t) => {
-  const { ada } = await deploy(t, { 'rate_limit.max_messages_per_sec': 6 });
+  const { server, clock, ada } = await deploy(t, { 'rate_limit.max_messages_per_sec': 6 });
   const socket = await Socket.open(ada);
   const isLimited = () => socket.messages.some((m) => m.subscription_id === 'rate_limit');
   socket.send({ type: 'subscribe', subscriptions: Array.from({ length: 140 }, (_, i) => costly(i)) });
   socket.send({ type: 'subscribe', subscriptions: Array.from({ length: 140 }, (_, i) => costly(140 + i)) });
   for (let i = 0; i < 10; i++) {
-    await sleep(300); // about half of the permitted rate
+    clock.jump({ seconds: 0.3 }); // about half of the permitted rate
     socket.send({ type: 'ping' });
+    await server.root().ok('SELECT 1'); // The only event loop has then seen the ping.
   }
   await socket.sync();
   assert.ok(!isLimited());

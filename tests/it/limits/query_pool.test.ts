@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import type { Client } from '../lib/http.js';
-import { eventually } from '../lib/random.js';
+import { backOff, eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
+import { workOf } from '../lib/work.js';
 import { Socket } from '../lib/ws.js';
 
 const SHORT = 'SELECT pg_sleep(0.001)'; // always runs in the pool
@@ -98,10 +99,10 @@ test('the initial loads of subscriptions leave threads to other users', { list: 
     INSERT INTO t SELECT generate_series(1, 100000), 20000`);
   const [bob, ...attackers] = users;
   const sockets = await Promise.all(Array.from({ length: 30 }, (_, i) => Socket.open(attackers[i % 6])));
-  const startMs = server.cpuMs();
   for (const [i, socket] of sockets.entries()) {
     socket.subscribe('s', `SELECT id FROM t WHERE md5(repeat('a', n)) = '${i}'`, { last_rows: 1 });
   }
-  await eventually(() => assert.ok(server.cpuMs() > startMs + 1000));
+  let steps = 0;
+  await eventually(async () => assert.ok((steps += (await workOf(server, backOff)).threads.query) > 1e9));
   await bob.ok(SHORT);
 });

@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict';
 import { after } from 'node:test';
 import { eventually } from '../lib/random.js';
-import { cpuNs, Server } from '../lib/server.js';
+import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
+import { workOf } from '../lib/work.js';
 import { type Change, Socket } from '../lib/ws.js';
 
 const PAGE = 'SELECT id FROM t ORDER BY id LIMIT $1';
@@ -70,16 +71,16 @@ test('the last pending replacement applies, unless the subscription ends first',
 
 test('a burst of requests does not copy the result for each one', async () => {
   const sql = PAGE.replace('id', "id, repeat('x', 300) AS body");
-  const [socket, loops] = [await Socket.open(ann), server.threads('loop')];
-  const burstNs = async (keepsRows: boolean) => {
-    const start = cpuNs(loops);
-    for (let i = 0; i < 300; i++) {
-      subscribe(socket, 9000 + i, sql, keepsRows);
-    }
-    await received(socket);
-    return cpuNs(loops) - start;
-  };
-  const [without, withOption] = [await burstNs(false), await burstNs(true)];
-  assert.ok(withOption < 4 * without, `the event loops used ${withOption} ns, but ${without} ns without keep_rows`);
+  const socket = await Socket.open(ann);
+  const burst = (keepsRows: boolean) =>
+    workOf(server, () => {
+      for (let i = 0; i < 300; i++) {
+        subscribe(socket, 9000 + i, sql, keepsRows);
+      }
+      return received(socket);
+    });
+  const [without, withOption] = [await burst(false), await burst(true)];
+  assert.ok(withOption.sharedSteps < 4 * without.sharedSteps, JSON.stringify([withOption, without]));
+  assert.ok(withOption.peakBytes < 100 << 20, `${withOption.peakBytes} bytes, for results of 3 MB`);
   await socket.close();
 });

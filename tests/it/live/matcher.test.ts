@@ -9,6 +9,8 @@ import { test } from '../lib/test.js';
 import { Watcher } from '../lib/watcher.js';
 import { Wire } from '../lib/wire.js';
 import { type Change, Socket } from '../lib/ws.js';
+import { settle } from '../lib/settle.js';
+import { workOf } from '../lib/work.js';
 
 async function createChat(server: Server) {
   await server.root().all(`
@@ -94,9 +96,16 @@ test('the writes of a single client are matched without a thread switch', async 
   const { amy, wires } = await createChat(server);
   const watcher = await Watcher.open(amy, ['SELECT id, _seq FROM messages']);
   await watcher.check('subscribing');
-  for (let i = 0; i < 200; i++) await wires[0].rows('INSERT INTO messages (room) VALUES (0)');
+  let switches = 0;
+  for (let i = 0; i < 200; i++) {
+    await settle(server);
+    const { threads } = await workOf(server, async () => {
+      await wires[0].rows('INSERT INTO messages (room) VALUES (0)');
+      await watcher.socket.sync();
+    });
+    switches += Number(threads['writer-match'] > 0);
+  }
   await watcher.check('writing');
-  // A background task can occasionally make the writer busy.
-  assert.ok(server.threadCpuNs('writer-match') < server.threadCpuNs('writer') / 20);
+  assert.ok(switches < 10, `${switches} thread switches`); // A background task can occasionally make the writer busy.
   await server.stop();
 });

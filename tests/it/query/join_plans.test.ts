@@ -5,6 +5,7 @@ import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { workOf } from '../lib/work.js';
 
 let server: Server;
 let db: Client;
@@ -163,15 +164,20 @@ test('the number of rows that match a list decides between lookups and a scan', 
     await read(`unnest('{${Array.from({ length: 250 }, (_, i) => 2 * i)}}'::INT[])`, 'p');
   }));
 
-test('binding time does not grow exponentially with the nesting depth', async () => {
+test('the work of binding does not grow exponentially with the nesting depth', async () => {
   const levels = Array.from(
     { length: 28 },
     (_, i) =>
       `w${i + 1} AS (SELECT DISTINCT x.id FROM w${i} x JOIN app.p y ON y.code = x.id JOIN app.p z ON z.code = y.id)`,
   );
-  await db.rows(`EXPLAIN WITH w0 AS (SELECT id FROM app.p), ${levels.join(', ')} SELECT * FROM w28`);
-  for (const from of ['app.p', 'app.p JOIN app.c USING (id)']) {
-    await db.rows(`EXPLAIN SELECT id FROM ${from} ORDER BY code${' + 1'.repeat(60)}`);
+  for (const sql of [
+    `WITH w0 AS (SELECT id FROM app.p), ${levels.join(', ')} SELECT * FROM w28`,
+    ...['app.p', 'app.p JOIN app.c USING (id)'].map(
+      (from) => `SELECT id FROM ${from} ORDER BY code${' + 1'.repeat(60)}`,
+    ),
+  ]) {
+    const { steps } = await workOf(server, () => db.rows(`EXPLAIN ${sql}`));
+    assert.ok(steps < 2 ** 25, `${steps} steps: ${sql}`);
   }
 });
 

@@ -5,8 +5,10 @@ import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { longIf, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
+import { workOf } from '../lib/work.js';
 
 const ROWS = 4500;
 let server: Server;
@@ -79,15 +81,10 @@ before(async () => {
 after(() => server.stop());
 
 test('the plan cache keeps the literals that select an index', { singleGroup: 'server internals' }, async () => {
-  const cpuNs = () => server.nodes.reduce((sum, node) => sum + node.threadCpuNs(), 0);
   const cost = async (sql: string) => {
-    let least = Infinity;
-    for (let i = 0; i < 5; i++) {
-      const start = cpuNs();
-      await admin.rows(sql);
-      least = Math.min(least, cpuNs() - start);
-    }
-    return least;
+    await admin.rows(sql); // caches the plan
+    await settle(server);
+    return (await workOf(server, () => admin.rows(sql))).steps;
   };
   const otherLanguage = WORDS.replace('english', 'simple');
   assert.ok((await cost(WORDS)) < (await cost(otherLanguage)) / 2);

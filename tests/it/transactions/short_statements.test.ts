@@ -5,9 +5,10 @@ import assert from 'node:assert/strict';
 import { after, before, beforeEach } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { eventually } from '../lib/random.js';
-import { isSanitized, Server } from '../lib/server.js';
+import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { query, Wire } from '../lib/wire.js';
+import { assertInPool, workOf } from '../lib/work.js';
 
 let server: Server;
 let db: Wire;
@@ -16,16 +17,6 @@ const setTrigger = (body: string) =>
   db.rows(`CREATE OR REPLACE FUNCTION on_message() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
     UPDATE rooms SET n = n + 1 WHERE id = NEW.room; ${body} RETURN NULL; END $$`);
 const SEND = 'INSERT INTO messages (room) VALUES (1) RETURNING id';
-
-const foregroundNs = () => server.threadCpuNs('loop') + server.threadCpuNs('writer');
-
-/** Fails if event loops and writers were busy for most of a statement's time. */
-async function runsInPool(sql: string): Promise<void> {
-  const [ns, start] = [foregroundNs(), performance.now()];
-  await db.rows(sql);
-  const share = (foregroundNs() - ns) / 1e6 / (performance.now() - start);
-  assert.ok(share < 0.5, `event loops and writers have used ${share} of the time of ${sql}`);
-}
 
 before(async () => {
   server = await Server.start({ config: { 'execution.writers': 8, 'storage.resident_bytes': 0 } });
@@ -51,15 +42,15 @@ for (const [name, wrap] of [
   const singleGroup = name === 'without a transaction' ? 'earlier test' : undefined;
   test(`concurrent short triggers on one row do not need the query pool, ${name}`, { singleGroup }, async () => {
     const wires = await Promise.all(Array.from({ length: 8 }, connect));
-    const [pool, foreground] = [server.threadCpuNs('query'), foregroundNs()];
-    await Promise.all(
-      wires.map(async (wire) => {
-        for (let i = 0; i < 40; i++) await wire.rows(wrap(SEND));
-      }),
+    const { threads, sharedSteps } = await workOf(server, () =>
+      Promise.all(
+        wires.map(async (wire) => {
+          for (let i = 0; i < 40; i++) await wire.rows(wrap(SEND));
+        }),
+      ),
     );
-    const share = (server.threadCpuNs('query') - pool) / (foregroundNs() - foreground);
     assert.equal(await db.value('SELECT n FROM rooms'), '320');
-    assert.ok(isSanitized || share < 0.25, `the pool has used ${share} times the CPU time of the other threads`);
+    assert.ok(threads.query < sharedSteps / 4, JSON.stringify(threads));
     wires.forEach((wire) => wire.close());
   });
 
@@ -83,7 +74,7 @@ for (const [name, wrap] of [
     });
   }
 
-  test(`expensive statements spend their time in the query pool, ${name}`, {
+  test(`expensive statements do their work in the query pool, ${name}`, {
     singleGroup: 'earlier test',
   }, async () => {
     await db.rows(`CREATE OR REPLACE FUNCTION spread() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -95,7 +86,7 @@ for (const [name, wrap] of [
       "DELETE FROM many WHERE md5(repeat('x', 20000 + id)) = ''",
       'INSERT INTO rooms SELECT 2, count(*) FROM many a, many b WHERE a.id + b.id * a.id = 7',
     ]) {
-      await runsInPool(wrap(sql));
+      await assertInPool(server, () => db.rows(wrap(sql)));
     }
   });
 }
@@ -178,7 +169,7 @@ test('validation evaluates a costly index expression only in the query pool', {
   for (const [i, last] of ['SELECT id FROM pages WHERE id = 0; COMMIT', 'COMMIT'].entries()) {
     await db.rows('BEGIN; SELECT id FROM pages WHERE id = 0 FOR KEY SHARE');
     await other.rows(`INSERT INTO pages SELECT ${i * 100} + i FROM generate_series(1, 30) i`);
-    await runsInPool(last);
+    await assertInPool(server, () => db.rows(last));
   }
 });
 

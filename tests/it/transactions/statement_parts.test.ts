@@ -7,6 +7,7 @@ import { Postgres } from '../lib/pg.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { bind, copyData, copyDone, execute, parse, query, sync, Wire } from '../lib/wire.js';
+import { workOf } from '../lib/work.js';
 
 let server: Server, postgres: Postgres;
 let here: Wire, there: Wire;
@@ -134,15 +135,14 @@ test('a loop that calls a function and rolls back some rows has linear cost', as
       PERFORM FROM tags WHERE name = 't' || k % 20; IF NOT FOUND THEN INSERT INTO tags VALUES ('t' || k % 20); END IF;
       RETURN 't' || k % 20; END $$`);
   const cost = async (n: number) => {
-    const before = server.cpuMs();
-    await here.rows(`DO $$ BEGIN FOR i IN ${n} + 1..2 * ${n} LOOP BEGIN
+    const sql = `DO $$ BEGIN FOR i IN ${n} + 1..2 * ${n} LOOP BEGIN
       INSERT INTO posts SELECT g, tag(g), repeat('x', 4000) FROM generate_series(i, i) g;
-      IF i % 2 = 0 THEN RAISE 'undo'; END IF; EXCEPTION WHEN raise_exception THEN NULL; END; END LOOP; END $$`);
-    return server.cpuMs() - before;
+      IF i % 2 = 0 THEN RAISE 'undo'; END IF; EXCEPTION WHEN raise_exception THEN NULL; END; END LOOP; END $$`;
+    return (await workOf(server, () => here.rows(sql))).steps;
   };
   const [small, large] = [await cost(1000), await cost(4000)];
   assert.equal(await here.value('SELECT count(*) FROM posts'), '2500');
-  assert.ok(large < 10 * Math.max(small, 100), `${small} ms, and ${large} ms for four times the rows`);
+  assert.ok(large < 6 * small, `${small} steps, and ${large} for four times the rows`);
 });
 
 test('a function writes only for rows that pass all other conditions, and never in a cursor', async () => {
