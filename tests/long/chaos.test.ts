@@ -7,7 +7,7 @@ import { assertSameData, findLeader, untilHealthy } from '../it/lib/cluster.js';
 import { addGroup, nodeId, type Sharded, startGroups, stopGroups } from '../it/lib/groups.js';
 import { isNetworkError } from '../it/lib/http.js';
 import { Links } from '../it/lib/links.js';
-import { MoveLoad, verifying } from '../it/lib/moves.js';
+import { MoveLoad, slowClients, verifying } from '../it/lib/moves.js';
 import { eventually, Random, seeded, sleep } from '../it/lib/random.js';
 import type { Server } from '../it/lib/server.js';
 
@@ -196,7 +196,7 @@ test('nine servers survive moves, kills, pauses, partitions and a rolling restar
   const cluster = await startGroups([3], config, { env: verifying() }, links);
   await addGroup(cluster, 3, { env: verifying() });
   await addGroup(cluster, 3, { env: verifying() });
-  const load = new MoveLoad(cluster, true, 100);
+  const load = new MoveLoad(cluster, true, slowClients(100));
   const faults = new Faults(cluster, links, random);
   const mover = new Mover(cluster, new Random(random.seed + 1));
   t.after(async () => {

@@ -7,7 +7,7 @@ import { assertSameData, SECRET, startCluster } from '../it/lib/cluster.js';
 import { checkServer, flushAll, verifyBackup } from '../it/lib/cold.js';
 import { runJob } from '../it/lib/group_recovery.js';
 import { addGroup, groupOf, type Sharded, startGroups, stopGroups } from '../it/lib/groups.js';
-import { MoveLoad, shardOf } from '../it/lib/moves.js';
+import { MoveLoad, shardOf, slowClients } from '../it/lib/moves.js';
 import { chatConfig, createChat, createMember, enter } from '../it/lib/private_channels.js';
 import { eventually } from '../it/lib/random.js';
 import { becomes } from '../it/lib/realtime.js';
@@ -271,7 +271,7 @@ for (const [name, start] of Object.entries(deployments)) {
     const { groups } = cluster;
     const nodes = groups.flat();
     const [first] = nodes;
-    const [chat, load, backups] = [new Chat(nodes), new MoveLoad(cluster, true, 60), makeStorageDir()];
+    const [chat, load, backups] = [new Chat(nodes), new MoveLoad(cluster, true, slowClients(60)), makeStorageDir()];
     t.after(() => Promise.all([chat.stop(), load.stop()]).then(() => stopGroups(cluster)));
     await untilReady(nodes);
     await chat.create(previous.migrations);

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { compact, flush, jobOf, objectsIn, checkData } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
-import { eventually, scale, scaled, seeded, sleep } from '../lib/random.js';
+import { backOff, eventually, scale, scaled, seeded } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { describe, longIf, test } from '../lib/test.js';
 
@@ -82,7 +82,7 @@ async function settled(root: Client, id: string): Promise<void> {
     if (!job || job.finished_at || job.status === 'retrying') {
       return;
     }
-    await sleep(5); // polling interval
+    await backOff();
   }
 }
 

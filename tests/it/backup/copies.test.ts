@@ -12,7 +12,6 @@ import { eventually, seeded } from '../lib/random.js';
 import { type Config, makeStorageDir, Server } from '../lib/server.js';
 import { longIf, test } from '../lib/test.js';
 
-const WAIT_MS = 90_000;
 const USERS = ['ann', 'ben', 'cid', 'dan'];
 const PROBLEM = "SELECT message FROM system.problems WHERE problem = 'inherited_locations'";
 
@@ -25,7 +24,7 @@ async function start(t: TestContext, config: Config = {}): Promise<Server> {
 /** Runs a statement, and waits for its job if it starts one. Returns the job as JSON. */
 async function run(root: Client, sql: string, status = /completed|skipped/): Promise<string> {
   const id = jobOf(await root.message(sql));
-  const job = id ? await awaitJob(root, id, WAIT_MS) : { status: 'completed' };
+  const job = id ? await awaitJob(root, id) : { status: 'completed' };
   assert.match(String(job.status), status, `${sql}: ${JSON.stringify(job)}`);
   return JSON.stringify(job);
 }
@@ -114,7 +113,7 @@ for (const kind of ['directory', 'bucket']) {
           for (const sql of changes.splice(random.int(changes.length), 1)[0]()) {
             await run(root, sql);
             if (sql === DROP) {
-              await eventually(async () => assert.deepEqual(await files(), await others()), WAIT_MS);
+              await eventually(async () => assert.deepEqual(await files(), await others()));
             }
             if (isEncrypted && sql === foreignRestore) {
               // The original's keyring has lost the keys of the users whom it has erased.
@@ -122,7 +121,7 @@ for (const kind of ['directory', 'bucket']) {
             }
           }
         }
-        await eventually(async () => assert.equal(await root.value(isIdle), 0), WAIT_MS);
+        await eventually(async () => assert.equal(await root.value(isIdle), 0));
         // The original is first, because it may still be deleting its replaced files later. The next test has the reverse.
         if (root === original) {
           assert.deepEqual(await others(), before);
@@ -156,7 +155,7 @@ for (const kind of ['directory', 'bucket']) {
       ]) {
         await run(copy, sql);
         if (sql === DROP) {
-          await eventually(async () => assert.deepEqual(await files(), before), WAIT_MS);
+          await eventually(async () => assert.deepEqual(await files(), before));
         }
       }
       assert.deepEqual(await inherited(), before);
@@ -225,7 +224,7 @@ test('an adopted schedule continues its receipts and its retention', async (t) =
     const last = () => root.value('SELECT last_backup FROM system.backup_schedules');
     const before = await last();
     await root.ok('ALTER BACKUP SCHEDULE nightly RUN');
-    await eventually(async () => assert.notEqual(await last(), before), WAIT_MS);
+    await eventually(async () => assert.notEqual(await last(), before));
     return String(await last());
   }
   await original.all(`CREATE USER ann; ${create}`);
@@ -257,13 +256,11 @@ test('an adopted schedule continues its receipts and its retention', async (t) =
 
   await recovered.ok('ALTER BACKUP SCHEDULE nightly RESUME');
   const own = await backUp(recovered);
-  await eventually(
-    () =>
-      assert.deepEqual(
-        backups().map((name) => `${dir}/${name}`),
-        [newest, own],
-      ),
-    WAIT_MS,
+  await eventually(() =>
+    assert.deepEqual(
+      backups().map((name) => `${dir}/${name}`),
+      [newest, own],
+    ),
   );
 
   // A second copy must not delete the backups of the first.
@@ -280,7 +277,7 @@ test("a restore pauses an existing schedule only if it is beside the original's 
   }
   await original.all('ALTER BACKUP SCHEDULE common RUN; ALTER BACKUP SCHEDULE separate RUN');
   const made = 'SELECT count(last_backup)::INT FROM system.backup_schedules';
-  await eventually(async () => assert.equal(await original.value(made), 2), WAIT_MS);
+  await eventually(async () => assert.equal(await original.value(made), 2));
   await run(original, `BACKUP DATABASE TO '${dir}/manual'`);
 
   await run(copy, `RESTORE DATABASE FROM '${dir}/manual'`);
@@ -338,7 +335,7 @@ for (const kind of ['directory', 'GCS bucket', 'container']) {
 
     await run(drill, `RESTORE DATABASE FROM '${dir}/drill'`);
     await run(production, 'DROP USER ann IMMEDIATELY');
-    await eventually(async () => assert.equal((await production.rows(COPIES)).length, 1), WAIT_MS);
+    await eventually(async () => assert.equal((await production.rows(COPIES)).length, 1));
     const reported = (await production.rows(COPIES)).flat();
     const outstanding = "SELECT outstanding FROM system.erasures WHERE user_id = 'ann'";
     assert.equal(await production.value(outstanding), `${reported[0]} (a restored copy)`);
@@ -361,7 +358,7 @@ for (const kind of ['directory', 'GCS bucket', 'container']) {
     await eventually(async () => {
       await production.ok('STORAGE CHECK cold');
       assert.deepEqual(await production.rows(COPIES), []);
-    }, WAIT_MS);
+    });
     assert.equal(await production.value(outstanding), null);
   });
 }
@@ -377,7 +374,7 @@ test('an interrupted DROP RESTORED COPY can be repeated, but not undone', {
   const before = digestFiles(`${dir}/cold`);
   await run(servers[1].root(), `RESTORE DATABASE FROM '${dir}/drill'`);
   await servers[0].restart();
-  await eventually(async () => assert.equal((await servers[0].root().rows(COPIES)).length, 1), WAIT_MS);
+  await eventually(async () => assert.equal((await servers[0].root().rows(COPIES)).length, 1));
   await servers[0].stop();
 
   const drop = dropCopy(await declareRunning(servers[1].root()));
@@ -491,7 +488,7 @@ test('receipts name a storage that cannot be searched for copies, but never a he
 
   const unsearched = 'cold (not searched for restored copies)';
   renameSync(`${dir}/cold`, `${dir}/away`);
-  await eventually(() => expect(unsearched), WAIT_MS);
+  await eventually(() => expect(unsearched));
   await server.restart();
   await expect(unsearched);
 

@@ -318,7 +318,7 @@ test('a node that was offline during a restore is scrubbed when it returns', { l
   await eventually(async () => assert.equal(await root.value(state), 'Waiting: a server is offline'));
   await absent.start();
   const id = await root.value("SELECT job_id FROM system.jobs WHERE job_type = 'scrub'");
-  assert.equal((await awaitJob(root, String(id), 90_000)).status, 'completed');
+  assert.equal((await awaitJob(root, String(id))).status, 'completed');
   assert.deepEqual(filesWithNoise(nodes), []);
 });
 

@@ -15,7 +15,6 @@ import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { longIf, test } from '../lib/test.js';
 
-const WAIT_MS = 90_000;
 const template = (file: string) =>
   readFileSync(new URL(`../../../examples/team-chat/${file}`, import.meta.url), 'utf8');
 const definitionOf = (store: ObjectStore) => `TYPE ${store.type} BUCKET '${store.bucket}'
@@ -32,7 +31,7 @@ async function attempt(root: Client, sql: string): Promise<{ ok: boolean; text: 
   const reply = await root.sql(sql);
   const id = reply.status === 'success' ? /Job ID: ([\w-]+)/.exec(JSON.stringify(reply))?.[1] : undefined;
   if (!id) return { ok: reply.status === 'success', text: JSON.stringify(reply) };
-  const job = await awaitJob(root, id, WAIT_MS);
+  const job = await awaitJob(root, id);
   return { ok: job.status === 'completed', text: JSON.stringify(job) };
 }
 
@@ -54,7 +53,7 @@ const awaitBackup = (root: Client, previous = '') =>
     const path = String((await root.value('SELECT last_backup FROM system.backup_schedules')) ?? '');
     assert.ok(path > previous);
     return path;
-  }, WAIT_MS);
+  });
 
 async function runSchedule(root: Client, previous: string): Promise<string> {
   await root.ok('ALTER BACKUP SCHEDULE nightly RUN');
@@ -240,7 +239,7 @@ test('backups in a directory are listed, verified and chosen, only by administra
   assert.match(await run(root, `VERIFY BACKUP ${source}`), /can be restored/);
   const reply = await root.sql(`RESTORE TABLE n.notes ${source} TO LATEST`);
   assert.match(JSON.stringify(reply), /1 older backup.s. cannot be read/);
-  await eventually(async () => assert.deepEqual(await root.rows('SELECT id FROM n.notes'), [[1]]), WAIT_MS);
+  await eventually(async () => assert.deepEqual(await root.rows('SELECT id FROM n.notes'), [[1]]));
   assert.deepEqual(digestFiles(dir), before);
 
   await reject(root, `RESTORE DATABASE ${source}`, /requires TO LATEST/);

@@ -16,8 +16,6 @@ import { longIf, test } from '../lib/test.js';
 import { Receiver } from '../lib/webhooks.js';
 import { Socket } from '../lib/ws.js';
 
-const WAIT_MS = 90_000;
-
 async function start(t: TestContext, config: Record<string, string> = {}): Promise<Server> {
   const server = await Server.start({
     config: { 'auth.jwt_secret': 'the secret of all these servers'.repeat(2), ...config },
@@ -27,7 +25,7 @@ async function start(t: TestContext, config: Record<string, string> = {}): Promi
 }
 
 async function run(root: Client, sql: string, status = 'completed'): Promise<string> {
-  const job = await awaitJob(root, jobOf(await root.message(sql))!, WAIT_MS);
+  const job = await awaitJob(root, jobOf(await root.message(sql))!);
   assert.equal(job.status, status, JSON.stringify(job));
   return JSON.stringify(job);
 }
@@ -39,7 +37,7 @@ async function schedule(root: Client, dir: string): Promise<string> {
     const path = await root.value('SELECT last_backup FROM system.backup_schedules');
     assert.ok(path);
     return String(path);
-  }, WAIT_MS);
+  });
 }
 
 test('TO LATEST replays the whole log, and a restore reports a log that is unused, absent or incomplete', async (t) => {
@@ -144,7 +142,7 @@ test('a restore on another server applies the receipts beside the backup', async
   const restore = `RESTORE DATABASE FROM '${await schedule(source, dir)}' WITHOUT LOG`;
   const file = `${dir}/backups/nightly.erasures`;
   await source.ok('DROP USER leaver IMMEDIATELY');
-  await eventually(() => assert.ok(readFileSync(file).includes('leaver')), WAIT_MS);
+  await eventually(() => assert.ok(readFileSync(file).includes('leaver')));
   await source.ok('DROP BACKUP SCHEDULE nightly');
 
   await run(target, restore);
@@ -158,7 +156,7 @@ test('a restore on another server applies the receipts beside the backup', async
   assert.match(await run(target, restore, 'failed'), /erasures file is corrupt/);
   await source.ok(`CREATE BACKUP SCHEDULE nightly TO '${dir}/backups' EVERY '1 day'`);
   const problem = "SELECT problem FROM system.problems WHERE subject = 'erasure receipts'";
-  await eventually(async () => assert.deepEqual(await source.rows(problem), [['backup_failed']]), WAIT_MS);
+  await eventually(async () => assert.deepEqual(await source.rows(problem), [['backup_failed']]));
 });
 
 test("a topic keeps a source that was created after the backup, in the backup's log", async (t) => {
@@ -268,7 +266,7 @@ test('a recovery fills unused topics, keeps the sessions, and resumes the log at
   assert.deepEqual(await target.rows(problem), [['nightly']]);
   await target.ok('ALTER BACKUP SCHEDULE nightly RESUME');
   const newest = 'SELECT last_backup FROM system.backup_schedules';
-  await eventually(async () => assert.ok(![null, backup].includes((await target.value(newest)) as string)), WAIT_MS);
+  await eventually(async () => assert.ok(![null, backup].includes((await target.value(newest)) as string)));
   assert.deepEqual(await target.rows(problem), []);
 });
 
@@ -338,7 +336,7 @@ for (const encrypted of [false, true]) {
       committed.push(id);
     }
     const clients = [() => write(ann), () => write(bob), () => work(root, (id) => id > 0)].map(untilKilled);
-    await eventually(async () => assert.ok(await root.value('SELECT count(*) > 5 FROM app.answers')), WAIT_MS);
+    await eventually(async () => assert.ok(await root.value('SELECT count(*) > 5 FROM app.answers')));
     const logged = [...committed];
     await run(root, `BACKUP DATABASE TO '${dir}/unused'`); // also writes a log file
     isKilled = true;
@@ -403,10 +401,10 @@ test('messages are restored from a bucket, and a storage with unreadable credent
 
   await source.all("CREATE USER leaver; CREATE BACKUP SCHEDULE s TO STORAGE 'offsite' 'all2' EVERY '30 days' WITH LOG");
   const last = () => source.value('SELECT last_backup FROM system.backup_schedules');
-  await eventually(async () => assert.ok(await last()), WAIT_MS);
+  await eventually(async () => assert.ok(await last()));
   await run(source, 'DROP USER leaver IMMEDIATELY');
   const restore = `RESTORE USER 'leav%' FROM '${String(await last()).replace('offsite', 'found')}' WITHOUT LOG`;
-  await eventually(async () => assert.match(await run(target, restore, 'failed'), /erased since/), WAIT_MS);
+  await eventually(async () => assert.match(await run(target, restore, 'failed'), /erased since/));
 });
 
 test('a log that falls behind is a problem until it has caught up', async (t) => {

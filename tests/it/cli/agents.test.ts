@@ -7,7 +7,7 @@ import { after, before, test } from 'node:test';
 import '../lib/assert.js';
 import type { Client, Row } from '../lib/http.js';
 import { Agent, REVISION } from '../lib/mcp.js';
-import { eventually } from '../lib/random.js';
+import { eventually, PATIENCE_MS } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 
 let server: Server;
@@ -24,7 +24,7 @@ const kalam = (args: string[], input = '', env: Record<string, string> = {}) =>
     env: cleanEnv(server.dir, env),
     input,
     encoding: 'utf8',
-    timeout: 15_000,
+    timeout: PATIENCE_MS,
   });
 
 test('kalam token creates, lists and drops tokens', async () => {

@@ -4,8 +4,9 @@ import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { scrape } from '../lib/metrics.js';
-import { eventually } from '../lib/random.js';
+import { eventually, PATIENCE_MS } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 
@@ -32,7 +33,7 @@ function kalam(args: string[], input = '', env: Record<string, string> = {}): Ru
     env: cleanEnv(server.dir, env),
     input,
     encoding: 'utf8',
-    timeout: 15_000,
+    timeout: PATIENCE_MS,
   });
   assert.equal(r.signal, null, `kalam ${args.join(' ')} ended by ${r.signal}: ${r.stderr}`);
   return { status: r.status, out: r.stdout, err: r.stderr };
@@ -317,8 +318,9 @@ describe('connection and authentication', () => {
 describe('interactive use and live queries', () => {
   test('a subscription prints the last rows and then changes until its timeout', async (t) => {
     const subscribe = ['-c', 'SUBSCRIBE TO c.t WHERE id < 50 OPTIONS (last_rows = 20)', '--subscription-timeout'];
-    const child = spawn(cliBinary, ['-p', String(server.port), ...subscribe, '60'], {
-      env: cleanEnv(server.dir),
+    const clock = adjustableClock();
+    const child = spawn(cliBinary, ['-p', String(server.port), ...subscribe, '3600'], {
+      env: cleanEnv(server.dir, clock.env),
       stdio: ['ignore', 'pipe', 'pipe'],
     });
     t.after(() => child.kill());
@@ -326,8 +328,10 @@ describe('interactive use and live queries', () => {
     child.stdout.on('data', (d) => (out += d));
     const ended = new Promise((done) => child.once('close', done));
     await eventually(() => assert.match(out, /2 rows/));
+    clock.jump({ minutes: 55 });
     const root = server.root();
     await root.ok("INSERT INTO c.t (id, body) VALUES (10, 'fresh')");
+    await eventually(() => assert.match(out, /fresh/));
     await root.ok("UPDATE c.t SET body = 'changed' WHERE id = 10");
     await root.ok("INSERT INTO c.t (id, body) VALUES (60, 'unseen')");
     await root.ok('DELETE FROM c.t WHERE id >= 10');
@@ -336,10 +340,7 @@ describe('interactive use and live queries', () => {
     await ended;
     assert.doesNotMatch(out, /unseen/);
 
-    // The subscription timeout is tested in a separate run, because it could expire before the changes arrive.
-    const start = performance.now();
     assert.equal(kalam([...subscribe, '1']).status, 0);
-    assert.ok(performance.now() - start > 990, 'the subscription ended before its timeout');
   });
   test('an update identifies its row in a result without a primary key', async (t) => {
     const insert = () => server.root().ok("INSERT INTO c.visits VALUES ('general')");
@@ -573,7 +574,7 @@ describe('jobs', { concurrency: false }, () => {
     return spawnSync('script', ['-qec', line, '/dev/null'], {
       env: cleanEnv(server.dir, { TERM: 'xterm' }),
       encoding: 'utf8',
-      timeout: 30_000,
+      timeout: PATIENCE_MS,
     });
   };
   before(async () => {

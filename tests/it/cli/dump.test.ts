@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { after, before, type TestContext } from 'node:test';
 import { copyByDump } from '../lib/copies.js';
 import { uploadOk } from '../lib/files.js';
+import { PATIENCE_MS } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 
@@ -15,7 +16,7 @@ function run(server: Server, ...args: string[]) {
     cwd: server.dir,
     env: cleanEnv(server.dir),
     encoding: 'utf8',
-    timeout: 25_000,
+    timeout: PATIENCE_MS,
   });
   assert.equal(r.status, 0, `kalam ${args.join(' ')}: ${r.stderr}`);
   return r;

@@ -9,7 +9,7 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { gunzipSync, gzipSync } from 'node:zlib';
-import { eventually } from '../lib/random.js';
+import { eventually, PATIENCE_MS } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary, makeTempDir } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 
@@ -36,7 +36,7 @@ function kalam(args: string[], input = '') {
     env: cleanEnv(server.dir),
     input,
     encoding: 'utf8',
-    timeout: 25_000,
+    timeout: PATIENCE_MS,
   });
   assert.equal(r.signal, null, `kalam ${args.join(' ')} ended by ${r.signal}: ${r.stderr}`);
   return { status: r.status, out: r.stdout, err: r.stderr };

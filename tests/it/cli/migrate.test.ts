@@ -6,7 +6,9 @@ import { request } from 'node:http';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import type { TestContext } from 'node:test';
+import { AdvisoryGate } from '../lib/advisory_gate.js';
 import { createCertificate } from '../lib/certificate.js';
+import { adjustableClock } from '../lib/clock.js';
 import { runJob } from '../lib/group_recovery.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import { createProject } from '../lib/project.js';
@@ -248,17 +250,29 @@ test('status lists the files without applying them, and a run prints rows and va
 });
 
 test('a file sets its own timeouts', async (t) => {
-  const server = await Server.start({ config: { 'execution.transaction_timeout_ms': 300 } });
-  t.after(() => server.stop());
+  const clock = adjustableClock();
+  await using server = await Server.start({ config: { 'execution.transaction_timeout_ms': 200_000 }, env: clock.env });
   const p = createProject(t, {}, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
-  const slow = 'CREATE SHARED TABLE numbers (n INT PRIMARY KEY); INSERT INTO numbers VALUES (1); SELECT pg_sleep(0.4);';
-  p.write('migrations/1_slow.sql', slow);
-  assert.match(await p.run('kalam migrate', 1), /transaction_timeout_ms = 300[^]*SET statement_timeout/);
-  p.write('migrations/1_slow.sql', `${STEPWISE}SELECT 1; SET statement_timeout = 100; SELECT pg_sleep(9);`);
+  const fill = 'CREATE SHARED TABLE numbers (n INT PRIMARY KEY); INSERT INTO numbers VALUES (1);';
+  p.write('migrations/1_slow.sql', `${fill} SELECT pg_sleep(1000);`);
+  const failed = p.run('kalam migrate', 1);
+  const sleeping = "SELECT count(*) FROM system.queries WHERE sql LIKE 'SELECT pg_sleep%'";
+  await eventually(async () => assert.equal(await server.root().value(sleeping), '1'));
+  clock.jump({ seconds: 201 });
+  assert.match(await failed, /transaction_timeout_ms = 200000[^]*SET statement_timeout/);
+
+  p.write('migrations/1_slow.sql', `${STEPWISE}SELECT 1; SET statement_timeout = 100; SELECT pg_sleep(1000);`);
   assert.match(await p.run('kalam migrate', 1), /statement timeout/);
   await server.root().ok('DELETE FROM dba.migrations WHERE true');
-  p.write('migrations/1_slow.sql', `SET statement_timeout = '1min'; SET lock_timeout = '5s'; ${slow}`);
-  await p.run('kalam migrate');
+
+  using gate = await AdvisoryGate.close(server);
+  const timeouts = "SET statement_timeout = '1h'; SET lock_timeout = '1h';";
+  p.write('migrations/1_slow.sql', `${timeouts} ${fill} SELECT ${AdvisoryGate.WAIT};`);
+  const succeeded = p.run('kalam migrate');
+  await gate.reached();
+  clock.jump({ seconds: 201 });
+  await gate.open();
+  await succeeded;
   assert.equal(await server.root().value('SELECT count(*) FROM numbers'), '1');
 });
 
@@ -371,12 +385,13 @@ test('a conflicting file is repeated in a new session', async (t) => {
   p.write(
     'migrations/2_conflict.sql',
     `CREATE TEMP TABLE old AS SELECT n FROM app.counter; PREPARE once AS SELECT 1;
-    SELECT pg_sleep(CASE n WHEN 0 THEN 1.5 ELSE 0 END) FROM old; UPDATE app.counter SET n = (SELECT n + 10 FROM old);`,
+    SELECT ${AdvisoryGate.WAIT}; UPDATE app.counter SET n = (SELECT n + 10 FROM old);`,
   );
+  using gate = await AdvisoryGate.close(p.server);
   const run = p.start('kalam migrate');
-  const sleeping = "SELECT count(*) FROM system.queries WHERE sql LIKE 'SELECT pg_sleep%'";
-  await eventually(async () => assert.equal(await p.root.value(sleeping), '1'));
+  await gate.reached();
   await p.root.ok(COUNT);
+  await gate.open();
   assert.equal(await run.exited, 0, run.output);
   assert.equal(await p.count(), 11);
 });

@@ -283,7 +283,7 @@ test('a statement without a transaction counts as breaking until it is checked',
   await p.run('kalam migrate', 1);
   assert.deepEqual(await p.breakingFiles(), []);
 
-  p.write(NEXT, `${harmless} DO $$ BEGIN PERFORM pg_sleep(20); ${AMBIGUOUS} END $$;`);
+  p.write(NEXT, `${harmless} DO $$ BEGIN PERFORM pg_sleep(1000); ${AMBIGUOUS} END $$;`);
   const interrupted = p.start('kalam migrate');
   await eventually(async () => assert.deepEqual(await p.breakingFiles(), ['2_next.sql']));
   await interrupted.stop();

@@ -10,7 +10,7 @@ import { adjustableClock } from '../lib/clock.js';
 import { startOnSmallDisks, withoutSmallDisks, type SmallDisk } from '../lib/disks.js';
 import { isLinearizable } from '../lib/linearizable.js';
 import { Links } from '../lib/links.js';
-import { eventually, full, quick, scaled, seeded, sleep } from '../lib/random.js';
+import { eventually, full, jitter, quick, scaled, seeded } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { ledger, listAppends, registers, transfers, runWorkloads } from '../lib/workloads.js';
@@ -67,14 +67,14 @@ async function runWithFaults(
   await runWorkloads(checkers, async (isOver) => {
     const names = Object.keys(faults);
     for (let round = 0; round < rounds && !isOver(); round++) {
-      await sleep(random.int(500)); // start the fault at a random time
+      await jitter(random, 500); // start the fault at a random time
       const leader = await findLeader(nodes);
       assert.ok(mayLead.includes(leader), `node ${nodes.indexOf(leader) + 1} is the leader`);
       const end = await faults[names[round % names.length]](leader);
       try {
         // Usually wait until the other nodes accept writes again. Otherwise, the fault ends during the election.
         await (random.chance(0.8) && written(nodes.filter((node) => node !== leader)));
-        await sleep(random.int(700)); // end the fault at a random time
+        await jitter(random, 700); // end the fault at a random time
       } finally {
         await end();
       }

@@ -16,7 +16,6 @@ import { FaultyStore } from '../lib/faultystore.js';
 import { describe, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
-const timeoutMs = 30_000;
 const [uploadBytes, users, rounds] = full ? [20 << 20, 300, 6] : [1_500_000, 8, 1];
 let nodes: Server[];
 let ann: Client;
@@ -43,7 +42,7 @@ async function settled(): Promise<string[]> {
     const [files, ...others] = nodes.map(stored);
     assert.deepEqual(others, [files, files]);
     return files;
-  }, timeoutMs);
+  });
 }
 
 async function attach(node: Server, id: number, content: Buffer): Promise<void> {
@@ -51,7 +50,7 @@ async function attach(node: Server, id: number, content: Buffer): Promise<void> 
 }
 
 async function fetchDoc(node: Server, id: number): Promise<Response> {
-  const ref = await eventually(() => reference(as(node), `SELECT doc FROM f.docs WHERE id = ${id}`), timeoutMs);
+  const ref = await eventually(() => reference(as(node), `SELECT doc FROM f.docs WHERE id = ${id}`));
   return await download(ann, node.url, 'f.docs', { sub: ref.sub, at: storedName(ref) });
 }
 
@@ -139,13 +138,11 @@ describe('files in a cluster', { concurrency: false }, () => {
     lose(leader);
     await compact(leader.root(), 'f.notes');
     await assertDoc(leader, 1, first);
-    await eventually(
-      () =>
-        assert.deepEqual(
-          nodes.map((n) => parquetOf(n).length),
-          [1, 1, 1],
-        ),
-      timeoutMs,
+    await eventually(() =>
+      assert.deepEqual(
+        nodes.map((n) => parquetOf(n).length),
+        [1, 1, 1],
+      ),
     );
     await settled();
   });
@@ -165,23 +162,21 @@ describe('files in a cluster', { concurrency: false }, () => {
     const job = jobOf(await leader.root().message('STORAGE FLUSH TABLE f.notes'))!;
     const status = `SELECT status FROM system.jobs WHERE job_id = '${job}'`;
     const awaitCompleted = (node: Server) =>
-      eventually(async () => assert.equal(await node.root().value(status), 'completed'), timeoutMs);
+      eventually(async () => assert.equal(await node.root().value(status), 'completed'));
     await Promise.all(nodes.filter((node) => node !== offline).map(awaitCompleted));
     await compact(leader.root(), 'f.notes');
 
     await offline.start();
-    await eventually(() => assert.ok(!stored(offline).includes(stray)), timeoutMs);
+    await eventually(() => assert.ok(!stored(offline).includes(stray)));
     rmSync(join(storageDirOf(offline), foreign));
-    await eventually(
-      () =>
-        assert.deepEqual(
-          nodes.map((n) => parquetOf(n).length),
-          [1, 1, 1],
-        ),
-      timeoutMs,
+    await eventually(() =>
+      assert.deepEqual(
+        nodes.map((n) => parquetOf(n).length),
+        [1, 1, 1],
+      ),
     );
     assert.equal((await settled()).length, 4);
-    await eventually(() => assert.equal(filesBelow(join(offline.dataDir, 'exports')).length, 1), timeoutMs);
+    await eventually(() => assert.equal(filesBelow(join(offline.dataDir, 'exports')).length, 1));
     await Promise.all(nodes.map(awaitCompleted));
   });
 
@@ -229,22 +224,18 @@ describe('files in a cluster', { concurrency: false }, () => {
     await runJob(leader, leader.root(), `BACKUP DATABASE TO '${backup}'`);
     const old = (await settled()).length;
     await runJob(leader, leader.root(), `RESTORE TABLE f.docs FROM '${backup}' INTO f.docs_again`);
-    await eventually(
-      () =>
-        assert.deepEqual(
-          nodes.map((n) => stored(n).length),
-          nodes.map(() => old + 3),
-        ),
-      timeoutMs,
+    await eventually(() =>
+      assert.deepEqual(
+        nodes.map((n) => stored(n).length),
+        nodes.map(() => old + 3),
+      ),
     );
     await leader.root().ok('DROP TABLE f.docs_again');
-    await eventually(
-      () =>
-        assert.deepEqual(
-          nodes.map((n) => stored(n).length),
-          nodes.map(() => old),
-        ),
-      timeoutMs,
+    await eventually(() =>
+      assert.deepEqual(
+        nodes.map((n) => stored(n).length),
+        nodes.map(() => old),
+      ),
     );
   });
 
@@ -274,7 +265,7 @@ describe('files in a cluster', { concurrency: false }, () => {
       }
     });
     const retryOnLeader = (work: (root: Client) => Promise<unknown>) =>
-      eventually(async () => await work((await findLeader(nodes)).root()), 10 * timeoutMs);
+      eventually(async () => await work((await findLeader(nodes)).root()));
     try {
       for (let round = 0; round < rounds; round++) {
         for (const id of owners) {
@@ -285,7 +276,7 @@ describe('files in a cluster', { concurrency: false }, () => {
         least++;
         const oldLeader = await findLeader(nodes);
         await oldLeader.root().sql('STORAGE FLUSH TABLE f.many');
-        await eventually(() => assert.ok(stored(oldLeader).some((path) => path.includes('/many/'))), timeoutMs);
+        await eventually(() => assert.ok(stored(oldLeader).some((path) => path.includes('/many/'))));
         await oldLeader.kill();
         await oldLeader.start();
         await retryOnLeader((root) => flush(root, 'f.many'));
@@ -297,16 +288,14 @@ describe('files in a cluster', { concurrency: false }, () => {
     }
     assert.deepEqual(failures, []);
     const count = (node: Server) => parquetOf(node).filter((path) => path.includes('/many/')).length;
-    await eventually(
-      () =>
-        assert.deepEqual(
-          nodes.map(count),
-          nodes.map(() => owners.length),
-        ),
-      4 * timeoutMs,
+    await eventually(() =>
+      assert.deepEqual(
+        nodes.map(count),
+        nodes.map(() => owners.length),
+      ),
     );
     await retryOnLeader((root) => root.ok('DROP TABLE IF EXISTS f.many'));
-    await eventually(() => assert.deepEqual(nodes.map(stored), [old, old, old]), 4 * timeoutMs);
+    await eventually(() => assert.deepEqual(nodes.map(stored), [old, old, old]));
   });
 
   test('a directory that all nodes share contains each file only once', { list: 'test-long' }, async () => {
@@ -317,7 +306,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await archive(follower, 'f.wide', 0);
     await archive(follower, 'f.wide', 100);
     await compact(leader.root(), 'f.wide');
-    await eventually(() => assert.equal(objectsIn(shared).length, 2), timeoutMs);
+    await eventually(() => assert.equal(objectsIn(shared).length, 2));
     assert.deepEqual(await Promise.all(nodes.map((n) => total(n, 'f.wide'))), ['200', '200', '200']);
     await leader.root().all('DROP TABLE f.wide; DROP STORAGE nfs');
     assert.deepEqual(objectsIn(shared), []);
@@ -343,7 +332,7 @@ describe('files in a cluster', { concurrency: false }, () => {
       assert.equal(store.gcs.objects.size, 4);
       await proxy.heal();
       assert.equal((await slow).length, 200);
-      await eventually(() => assert.equal(store.gcs.objects.size, 2), timeoutMs);
+      await eventually(() => assert.equal(store.gcs.objects.size, 2));
       await eventually(() => assert.deepEqual(filesBelow(join(follower.dataDir, 'cache')), []));
     } finally {
       await proxy.stop();

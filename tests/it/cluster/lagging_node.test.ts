@@ -4,7 +4,7 @@ import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { Client } from '../lib/http.js';
 import { Links } from '../lib/links.js';
-import { sleep } from '../lib/random.js';
+import { PATIENCE_MS } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { Socket, type Message } from '../lib/ws.js';
 
@@ -13,7 +13,8 @@ let nodes: Server[];
 let leader: Server;
 let late: Server;
 before(async () => {
-  nodes = await startCluster({ config: { 'cluster.replication_timeout_ms': 30_000 } }, undefined, links);
+  const config = { 'cluster.replication_timeout_ms': PATIENCE_MS, 'server.workers': 1 };
+  nodes = await startCluster({ config }, undefined, links);
   leader = await findLeader(nodes);
   late = nodes.find((node) => node !== leader)!;
 });
@@ -21,11 +22,14 @@ after(async () => {
   await Promise.all(nodes.map((node) => node.stop()));
 });
 
-/** Runs `commit`, and withholds its log entries from the lagging node until `request` has been sent to that node. */
+/** Runs `commit`, and withholds its log entries from the lagging node until `request` has reached that node. */
 async function lagging<T, U>(commit: () => Promise<T>, request: (committed: T) => Promise<U>): Promise<U> {
   links.isolate(nodes.indexOf(late) + 1, { sends: true });
   const response = request(await commit());
-  await Promise.race([response, sleep(200)]); // a node that served stale data would respond within this time
+  // The node has one event loop, so it reads a request before a later probe. A WebSocket needs several round trips.
+  for (let probe = 0; probe < 4; probe++) {
+    await (await fetch(`${late.url}/health`)).text();
+  }
   links.heal();
   return await response;
 }

@@ -4,7 +4,7 @@ import { assertSameData, findLeader, startCluster } from '../lib/cluster.js';
 import type { Client, Reply, Row } from '../lib/http.js';
 import { Links } from '../lib/links.js';
 import { scrape } from '../lib/metrics.js';
-import { eventually, scaled, seeded, sleep, type Random } from '../lib/random.js';
+import { eventually, jitter, type Random, scaled, seeded, sleep } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
@@ -42,9 +42,11 @@ function assertSubset(some: unknown[], all: unknown[], what: string): void {
   assert.deepEqual(missing, [], what);
 }
 
-/** Runs `second` in a later batch than `first`, and usually before the commit of `first`. */
+const overlaps = seeded('overlaps');
+
+/** Runs `second` usually in a later batch than `first`, and before the commit of `first`. */
 const overlap = <T>(first: () => Promise<T>, second = first) =>
-  Promise.all([first(), sleep(DELAY_MS / 2).then(second)]);
+  Promise.all([first(), jitter(overlaps, DELAY_MS).then(second)]);
 
 /** Clients whose writes depend on each other. Each operation has a unique tag. */
 class Workload {
@@ -88,7 +90,7 @@ class Workload {
     this.clients = mix.flatMap(([operation, length]) =>
       Array.from({ length }, async () => {
         while (!this.stops) {
-          await sleep(random.int(2 * DELAY_MS));
+          await jitter(random, 2 * DELAY_MS);
           await operation.call(this, ++this.tags);
         }
       }),

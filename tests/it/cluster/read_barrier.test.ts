@@ -2,13 +2,18 @@
 // Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { findLeader, startCluster } from '../lib/cluster.js';
+import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { Links } from '../lib/links.js';
-import { sleep } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { run, sync, Wire } from '../lib/wire.js';
 
-const HEARTBEAT_MS = 600;
+// The heartbeat interval is the longest possible. A read that waited for a heartbeat would exceed its timeout.
+const config = {
+  'cluster.heartbeat_interval_ms': 10_000,
+  'cluster.replication_timeout_ms': 9000,
+  'cluster.election_timeout_ms': 60_000,
+};
 const links = new Links();
 let nodes: Server[];
 
@@ -17,50 +22,27 @@ async function roles(): Promise<{ leader: Server; others: Server[] }> {
   return { leader, others: nodes.filter((n) => n !== leader) };
 }
 
-/**
- * Waits for `pending` while probing all nodes every 50 ms, and returns the number of probes. Unlike elapsed time, the
- * count grows by only one if the machine stalls.
- */
-async function countProbesDuring(pending: Promise<unknown>): Promise<number> {
-  const settled = pending.then(
-    () => true,
-    () => true,
-  );
-  let probes = 0;
-  for (; !(await Promise.race([settled, sleep(50)])); probes++) {
-    // probes every 50 ms until `pending` settles
-    await Promise.all(nodes.map(async (node) => await (await fetch(`${node.url}/health`)).text()));
-  }
-  return probes;
-}
-
 describe('the read barrier', { concurrency: false }, () => {
   before(async () => {
-    nodes = await startCluster(
-      {
-        config: { 'cluster.heartbeat_interval_ms': HEARTBEAT_MS, 'cluster.election_timeout_ms': 1500 },
-      },
-      undefined,
-      links,
-    );
+    // Node 1 starts with the default timers, so that the first election is quick.
+    nodes = await startCluster({ each: (id) => (id === 1 ? {} : { config }) }, undefined, links);
+    await makeLeader(nodes[1]);
+    nodes[0].configure(config);
+    await nodes[0].kill();
+    await nodes[0].start();
+    await settle(nodes);
   });
   after(async () => {
-    await Promise.all(nodes.map((n) => n.stop()));
+    await Promise.all(nodes.map((n) => n.kill())); // a graceful stop can take an election timeout
   });
 
   test('a follower reads a row that was just written without waiting for a heartbeat', async () => {
     const { leader, others } = await roles();
     await leader.root().ok("CREATE TABLE default.fresh (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
-    let slow = 0;
     for (let id = 0; id < 150; id++) {
       await leader.root().ok(`INSERT INTO default.fresh VALUES (${id})`);
-      const begun = performance.now();
-      const read = others[id % 2].root().rows(`SELECT id FROM default.fresh WHERE id = ${id}`);
-      const probes = await countProbesDuring(read);
-      assert.deepEqual(await read, [[id]]);
-      slow += performance.now() - begun > HEARTBEAT_MS / 2 && probes >= 4 ? 1 : 0;
+      assert.deepEqual(await others[id % 2].root().rows(`SELECT id FROM default.fresh WHERE id = ${id}`), [[id]]);
     }
-    assert.ok(slow < 2, `${slow} of 150 reads were slow`);
   });
 
   test('set_config() needs no barrier, unless a commit could affect it', async () => {

@@ -10,6 +10,7 @@ import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 
+const startedAt = new Date().setMilliseconds(0);
 let nodes: Server[];
 const ids = async (at: Server) => (await at.root().rows('SELECT id FROM r.t ORDER BY id')).flat();
 const insert = (at: Server, id: number) =>
@@ -59,12 +60,13 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
   test('continues with one node after a recovery, which reports what may be lost', async () => {
     const [, position] = /node 3 has (term \d+, index \d+)/.exec(survivor.log())!;
     await survivor.stop();
+    const stoppedAt = Date.now();
     const { status, text } = recover(survivor);
     assert.match(text, /^Node 3 is now the only server of cluster "cluster", with incarnation 2\./);
     assert.ok(text.includes(position), text);
     assert.doesNotMatch(text, /Warning/);
     const lastWrite = Date.parse(/last write was at (\S+)\.\n/.exec(text)![1]);
-    assert.ok(Math.abs(Date.now() - lastWrite) < 300_000, text);
+    assert.ok(startedAt <= lastWrite && lastWrite <= stoppedAt, text);
     assert.equal(status, 0);
     await survivor.start();
     await insert(survivor, 3);

@@ -6,7 +6,7 @@ import { after, before } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { Client } from '../lib/http.js';
 import { freePort } from '../lib/ports.js';
-import { eventually, pace, sleep } from '../lib/random.js';
+import { eventually, pace } from '../lib/random.js';
 import { Server, type Config } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
@@ -44,15 +44,18 @@ after(async () => {
  */
 async function succeed(client: Client, sql: string): Promise<void> {
   const key = { 'idempotency-key': randomUUID() };
-  for (let tries = 0; ; tries++) {
-    const reply = await client.post('/v1/api/sql', { sql }, sql.startsWith('INSERT') ? key : {});
-    const text = await reply.text();
-    if (reply.status !== 503 || tries === 100) {
-      assert.equal(reply.status, 200, text);
-      return;
+  const { status, text } = await eventually(async () => {
+    const reply = await client
+      .post('/v1/api/sql', { sql }, sql.startsWith('INSERT') ? key : {})
+      .catch((error: Error) => error);
+    if (reply instanceof Error) {
+      return { status: 0, text: String(reply) }; // A network error is not retried.
     }
-    await sleep(50); // delay between attempts
-  }
+    const text = await reply.text();
+    assert.notEqual(reply.status, 503, text);
+    return { status: reply.status, text };
+  });
+  assert.equal(status, 200, text);
 }
 
 test('the secret can be rotated one node at a time without client errors', async () => {

@@ -9,16 +9,16 @@ import { armRunning, hold, pointsOf, replaceableFaults } from '../lib/faults.js'
 import { addGroup, groupOf, type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import { type Client, isNetworkError, type Reply } from '../lib/http.js';
 import { shardOf } from '../lib/moves.js';
-import { eventually, sleep } from '../lib/random.js';
+import { backOff, eventually, jitter, PATIENCE_MS, seeded } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { publishableKey, supabaseConfig } from '../lib/supabase.js';
 import { describe, type Options, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { Socket } from '../lib/ws.js';
 
-const PATIENCE_MS = 60_000;
-/** The time before the release for an action that may have to wait for the transfer. No result depends on it. */
-const HEAD_START_MS = 150;
+const random = seeded('transitions');
+/** The longest time before the release for an action that may have to wait for the transfer. No result depends on it. */
+const HEAD_START_MS = 300;
 const config = { ...supabaseConfig, 'supabase.user_sql': true, 'cluster.replication_timeout_ms': PATIENCE_MS };
 
 type Role = 'leader' | 'target';
@@ -79,7 +79,7 @@ class Cell {
     const { ns } = this;
     this.leader = await findLeader(nodes);
     [this.target, this.bystander] = nodes.filter((node) => node !== this.leader);
-    await eventually(() => this.leader.root().ok(`CREATE NAMESPACE IF NOT EXISTS ${ns}`), PATIENCE_MS);
+    await eventually(() => this.leader.root().ok(`CREATE NAMESPACE IF NOT EXISTS ${ns}`));
     await this.leader.root().all(`CREATE USER TABLE ${ns}.notes (id INT PRIMARY KEY);
       CREATE TABLE ${ns}.typing (id INT PRIMARY KEY) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600, MAX_BUFFER = 100000);
       CREATE SHARED TABLE ${ns}.teams (id TEXT PRIMARY KEY); INSERT INTO ${ns}.teams VALUES ('old'), ('new');
@@ -112,7 +112,7 @@ class Cell {
     const keepWriting = async (node: Server) => {
       while (this.isWriting) {
         await this.write(node);
-        await sleep(20); // keeps the load light
+        await backOff(); // also in the long lists, because a killed node rejects requests at once
       }
     };
     this.writers = Promise.all(nodes.map(keepWriting));
@@ -121,10 +121,10 @@ class Cell {
 
   /** Runs an idempotent statement through the bystander, and repeats it until it is acknowledged. */
   async run(sql: string): Promise<void> {
-    const endMs = Date.now() + PATIENCE_MS;
+    const patience = AbortSignal.timeout(PATIENCE_MS);
     while (!(await attempt(this.bystander.root(), sql))) {
-      assert.ok(Date.now() < endMs, `${sql} keeps failing`);
-      await sleep(20); // waits for a leader
+      assert.ok(!patience.aborted, `${sql} keeps failing`);
+      await backOff();
     }
   }
 
@@ -158,7 +158,7 @@ class Cell {
           await copy.connect(); // its node was killed, or its shard has moved
         }
         assert.deepEqual(copy.snapshot(), canonical(await copy.client.objects(copy.sql)), JSON.stringify(copy.error));
-      }, PATIENCE_MS);
+      });
       assert.deepEqual([copy.error, copy.anomalies], [undefined, []], copy.sql);
     }
     await assertSameData(nodes);
@@ -320,7 +320,7 @@ async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
   await held.reached();
 
   const crossed = crossing.cross();
-  await (step.acceptsWrites || action.kills ? crossed : Promise.race([crossed, sleep(HEAD_START_MS)]));
+  await (step.acceptsWrites || action.kills ? crossed : Promise.race([crossed, jitter(random, HEAD_START_MS)]));
   await held.release();
   if (action.kills) {
     await armRunning([cell.bystander], []); // it may be the only node that can win
@@ -379,9 +379,12 @@ describe('a leadership transfer', () => {
     await eventually(async () => {
       assert.equal(await findLeader([leader]), leader);
       assert.ok((await termOf(leader)) > term);
-    }, PATIENCE_MS);
-    const write = cell.write(leader);
-    await Promise.race([write, sleep(5 * HEAD_START_MS)]);
+    });
+    let hasReturned = false;
+    const write = cell.write(leader).finally(() => (hasReturned = true));
+    const isWaiting = `SELECT count(*) > 0 FROM system.queries WHERE sql LIKE 'INSERT INTO ${cell.ns}.typing %'`;
+    await eventually(async () => assert.ok(hasReturned || (await leader.root().value(isWaiting))));
+    await findLeader([leader]); // a round trip, in which a write that does not wait can return
 
     await armRunning([target], ['relay.receive:1+']);
     await armRunning([leader], []);
@@ -404,7 +407,7 @@ describe('a leadership transfer', () => {
       await Promise.all([...new Set([leader, restarted])].map((node) => node.kill()));
       await armRunning([restarted], []);
       await restarted.start();
-      await eventually(async () => assert.ok((await termOf(bystander)) > term), PATIENCE_MS);
+      await eventually(async () => assert.ok((await termOf(bystander)) > term));
 
       await armRunning(nodes, []);
       await cell.run(`DELETE FROM ${cell.ns}.teams WHERE id = 'new'`);

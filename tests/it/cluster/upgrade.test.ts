@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { assertSameData, findLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
-import { eventually, pace, sleep } from '../lib/random.js';
+import { backOff, eventually } from '../lib/random.js';
 import { build, serverBinary, type Server } from '../lib/server.js';
 
 const oldBinary = serverBinary,
@@ -22,7 +22,7 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
 
   async function write(): Promise<void> {
     for (let at = 0; !done; at = (at + 1) % nodes.length) {
-      await pace();
+      await backOff(); // also in the long lists, so that restarts get enough CPU time
       const id = next++;
       try {
         await nodes[at].root().ok(`INSERT INTO u.t VALUES (${id})`);
@@ -30,7 +30,6 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
       } catch {
         // the node is being restarted
       }
-      await sleep(5); // keeps the load light, so that restarts get enough CPU time
     }
   }
   const waitForWrites = (n = acknowledged.length + 10) => eventually(() => assert.ok(acknowledged.length >= n));

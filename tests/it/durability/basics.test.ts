@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
-import { eventually, scaled, seeded, sleep } from '../lib/random.js';
+import { eventually, jitter, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 
 const writers = 16;
@@ -189,7 +189,7 @@ test(`writes survive ${rounds} rounds of kill -9 with ${writers} writers`, async
     }
     const work = all.map((w) => w.run());
     await eventually(() => assert.ok(all.reduce((n, w) => n + w.acked, 0) > round * 10));
-    await sleep(random.range(50, 350));
+    await jitter(random, 400);
     await server.kill();
     await Promise.all(work);
     copies.forEach((c) => c.disconnect());

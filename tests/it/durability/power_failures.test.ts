@@ -91,13 +91,18 @@ test("an agent's read needs one sync, and its call survives a power failure", as
   const server = await Server.start({ env: disk.env, dir: makeTempDir() });
   t.after(() => server.kill());
   const agent = await Agent.create(await server.createUser('ann'), 'reader', "SCOPE = 'read'");
-  const [before, started] = [disk.syncsOf(newestLog(server)), performance.now()];
-  for (let i = 0; i < 30; i++) await agent.result('tools/call', { name: 'query', arguments: { sql: 'SELECT 1' } });
-  const periodic = 2 + (performance.now() - started) / 1000;
-  assert.ok(disk.syncsOf(newestLog(server)) - before <= 30 + periodic);
+  let calls = 0;
+  // The server also syncs once a second, so the calls are repeated until they fall between two such syncs.
+  await eventually(async () => {
+    const before = disk.syncsOf(newestLog(server));
+    for (let i = 0; i < 10; i++, calls++) {
+      await agent.result('tools/call', { name: 'query', arguments: { sql: 'SELECT 1' } });
+    }
+    assert.ok(disk.syncsOf(newestLog(server)) - before <= 10);
+  });
 
   await server.kill();
   disk.losePower(server.dataDir, seeded('calls', 1));
   await server.start();
-  assert.equal(await (await server.login('ann')).value('SELECT count(*)::int FROM system.calls'), 30);
+  assert.equal(await (await server.login('ann')).value('SELECT count(*)::int FROM system.calls'), calls);
 });

@@ -19,7 +19,6 @@ import { unzip } from '../lib/zip.js';
 
 delete process.env.KL_IT_ENCRYPT; // these tests set the keyring themselves
 const MASTER = masterKey('a'),
-  WAIT_MS = 90_000,
   dir = makeTempDir(),
   keys = join(dir, 'keys');
 // All except ANN are erased. CID owns no SHARED rows, and EVE appears only in the log.
@@ -30,7 +29,7 @@ const secretsOf = (user: string) => [1, 2].flatMap((round) => KINDS.map((kind) =
 let source: Server, backup: string, time: string, beforeErasure: Buffer;
 
 async function run(server: Server, sql: string, status = 'completed'): Promise<string> {
-  const job = await awaitJob(server.root(), jobOf(await server.root().message(sql))!, WAIT_MS);
+  const job = await awaitJob(server.root(), jobOf(await server.root().message(sql))!);
   assert.equal(job.status, status, JSON.stringify(job));
   return `${String(job.message)} ${String(job.exception_trace)}`;
 }
@@ -47,7 +46,7 @@ const newestBackup = (root: Client) =>
     const path = await root.value('SELECT last_backup FROM system.backup_schedules');
     assert.ok(path);
     return String(path);
-  }, WAIT_MS);
+  });
 
 function tool(...args: string[]) {
   const result = spawnSync(serverBinary, args, { cwd: dir, env: { ...process.env, KALAMDB_MASTER_KEY: MASTER } });
@@ -81,7 +80,7 @@ async function write(user: Client, round: number): Promise<void> {
   const text = (kind: string) => secret(user.user, kind, round),
     id = 10 * round;
   await user.ok('INSERT INTO notes (id, v) VALUES ($1, $2)', [id, text('archived')]);
-  await flush(source.root(), 'default.notes', WAIT_MS);
+  await flush(source.root(), 'default.notes');
   await uploadOk(
     user,
     'INSERT INTO notes VALUES ($1, $2, FILE("f"))',
@@ -109,7 +108,7 @@ before(async () => {
   const big = "INSERT INTO big SELECT repeat('x', 300000) FROM generate_series(1, 5)"; // rows that span blocks
   for (const user of users) await write(user, 1);
   for (const user of users.slice(0, 2)) await user.ok(big);
-  await flush(root, 'default.posts', WAIT_MS);
+  await flush(root, 'default.posts');
   await root.ok(`CREATE BACKUP SCHEDULE s TO '${dir}/backups' EVERY '30 days' WITH LOG`);
   backup = await newestBackup(root);
 
@@ -308,7 +307,7 @@ test('--unseal decrypts uploads, Parquet files and exports, except those of eras
   assert.equal(uploads.shift(), `0 ${secret(ANN, 'upload', 2)}`);
   assert.ok(uploads.length === 3 && uploads.every((text) => /^1 .*destroyed by an erasure/.test(text)));
   const message = await (await source.login(ANN)).message('EXPORT USER DATA');
-  await awaitJob(source.root(), /Job ID: ([\w-]+)/.exec(message)![1]!, WAIT_MS);
+  await awaitJob(source.root(), /Job ID: ([\w-]+)/.exec(message)![1]!);
   const find = (suffix: string) => filesBelow(source.dataDir).find((file) => file.endsWith(suffix))!;
   assert.match(unseal(find('.parquet')).text, /^0 PAR1[^]*PAR1$/);
   assert.ok(unzip(unseal(find('.zip')).bytes).size > 0);
@@ -337,7 +336,7 @@ test('a backup fails while a table has a plaintext file', async (t) => {
   const server = await start(t, ''),
     root = server.root();
   await root.all("CREATE SHARED TABLE t (v TEXT); INSERT INTO t VALUES ('canary')");
-  await flush(root, 'default.t', WAIT_MS);
+  await flush(root, 'default.t');
   await server.stop();
   rmSync(filesBelow(server.dataDir).find((file) => file.endsWith('.parquet'))!); // prevents its conversion
   server.configure({ 'encryption.master_key': MASTER });

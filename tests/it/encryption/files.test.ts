@@ -29,7 +29,6 @@ const CANARY = 'qzvxjcanary';
 const CONTENT = Buffer.concat([Buffer.from(CANARY), randomBytes(700_000)]);
 const TABLE = 'CREATE USER TABLE t (id INT PRIMARY KEY, v TEXT, f FILE)';
 const AGGREGATE = 'SELECT count(DISTINCT id)::int, max(v), stddev_pop(id) > 0 FROM t';
-const WAIT_MS = 120_000;
 // The caches are disabled, so that every read uses the files.
 const config = { 'encryption.master_key': masterKey('a'), 'storage.resident_bytes': 0, 'storage.cold_cache_bytes': 0 };
 
@@ -62,7 +61,7 @@ async function get(client: Client, id: number, headers = {}, table = 't') {
 
 async function runJob(root: Client, sql: string, client = root) {
   const message = await client.message(sql);
-  const job = await awaitJob(root, /UE-\w+/.exec(message)?.[0] ?? jobOf(message)!, WAIT_MS);
+  const job = await awaitJob(root, /UE-\w+/.exec(message)?.[0] ?? jobOf(message)!);
   assert.equal(job.status, 'completed', JSON.stringify(job));
 }
 
@@ -73,9 +72,8 @@ async function getExport(client: Client, edit = (url: string) => url) {
 
 async function erase(root: Client, user: string) {
   await root.ok(`DROP USER '${user}' IMMEDIATELY`);
-  await eventually(
-    async () => assert.equal(await root.value('SELECT count(*)::int FROM system.erasures WHERE done_at IS NULL'), 0),
-    WAIT_MS,
+  await eventually(async () =>
+    assert.equal(await root.value('SELECT count(*)::int FROM system.erasures WHERE done_at IS NULL'), 0),
   );
 }
 
@@ -115,9 +113,9 @@ describe('encrypted files', { concurrency: 3 }, () => {
       await put(root, 0, CONTENT, 's');
       await Promise.all([put(user, 1), put(user, 2), put(user, 3, Buffer.alloc(0))]);
       await put(user, 4);
-      await flushAll(root, ['default.t', 'default.s'], WAIT_MS);
+      await flushAll(root, ['default.t', 'default.s']);
       await insert(user, 5, 12000);
-      await flush(root, 'default.t', WAIT_MS);
+      await flush(root, 'default.t');
       await compact(root, 'default.t');
       await runJob(root, 'EXPORT USER DATA', user);
 
@@ -140,7 +138,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
         await eventually(async () => {
           assert.equal(await client.value("SELECT id FROM e ORDER BY e <-> '[1,7]' LIMIT 1"), 7);
           assert.match(stored(node, 'vectors').join(), /-\w{16}$/);
-        }, WAIT_MS);
+        });
       }
 
       if (count === 3) {
@@ -164,13 +162,11 @@ describe('encrypted files', { concurrency: 3 }, () => {
       writeFileSync(join(dir, 'unreferenced'), '');
       await Promise.all(nodes.map((node) => node.start()));
       await erase((count === 1 ? leader : await findLeader(nodes)).root(), CANARY);
-      await eventually(
-        async () =>
-          assert.deepEqual(
-            nodes.flatMap(all).filter((file) => !file.includes('/default/s/')),
-            [],
-          ),
-        WAIT_MS,
+      await eventually(async () =>
+        assert.deepEqual(
+          nodes.flatMap(all).filter((file) => !file.includes('/default/s/')),
+          [],
+        ),
       );
     });
   }
@@ -187,7 +183,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     for (const [i, client] of [user, user, root].entries()) {
       uploads.push(await added(() => put(client, -i, randomBytes(100))));
       await insert(client, i * 6000 + 1, i * 6000 + 6000);
-      segments.push(await added(() => flush(root, 'default.t', WAIT_MS)));
+      segments.push(await added(() => flush(root, 'default.t')));
     }
     await user.ok(AGGREGATE);
     await tamper(segments[0]!, [], async () => assert.equal((await user.sql(AGGREGATE)).error?.sqlstate, 'XX001'));
@@ -220,7 +216,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
   test('are decrypted for DuckDB only while a statement runs', { list: 'test-long' }, async (t) => {
     const { server, root, user } = await start(t, { 'execution.executor': 'duckdb' });
     await insert(user, 1, 12000);
-    await flush(root, 'default.t', WAIT_MS);
+    await flush(root, 'default.t');
     const names: unknown[] = [],
       watcher = watch(join(server.dataDir, 'tmp'), (_, name) => names.push(name));
     t.after(() => watcher.close());
@@ -255,7 +251,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
       DROP TABLE t; ${TABLE} WITH (STORAGE_ID = 'far')`);
     await put(user, 1);
     await insert(user, 2, 12000);
-    await flush(root, 'default.t', WAIT_MS);
+    await flush(root, 'default.t');
     assert.deepEqual(await user.rows(AGGREGATE), [[12000, CANARY, true]]);
     assert.ok(CONTENT.equals(await body(get(user, 1))));
     assert.deepEqual(
@@ -273,7 +269,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
         'content-type: multipart/form-data; boundary=b\r\ncontent-length: 9000000\r\n\r\n' +
         `--b\r\ncontent-disposition: form-data; name="file:f"; filename="f"\r\n\r\n${CANARY.repeat(200_000)}`,
     );
-    await eventually(async () => assert.ok(stored(server, 'tmp').some((file) => statSync(file).size > 1000)), WAIT_MS);
+    await eventually(async () => assert.ok(stored(server, 'tmp').some((file) => statSync(file).size > 1000)));
     await server.kill();
     socket.destroy();
     assert.deepEqual(filesWith(server.dataDir, CANARY), []);
@@ -284,13 +280,13 @@ describe('encrypted files', { concurrency: 3 }, () => {
     const { server, root, user } = await start(t, { 'encryption.master_key': '' }, 'encryption.commit:1+');
     await put(user, 1);
     await insert(user, 3, 6000);
-    await flush(root, 'default.t', WAIT_MS);
+    await flush(root, 'default.t');
     await runJob(root, 'EXPORT USER DATA', user);
     server.configure({ 'encryption.master_key': masterKey('a') });
     await server.restart();
     await put(user, 2);
     await insert(user, 6001, 12000);
-    await flush(root, 'default.t', WAIT_MS);
+    await flush(root, 'default.t');
 
     // Erasing a user who is named like another user's directory would remove that directory.
     const alias = /\w{16}\.\.\d+/.exec(stored(server, 'storage').join())![0];
@@ -309,14 +305,14 @@ describe('encrypted files', { concurrency: 3 }, () => {
     const { root, user } = await start(t),
       small = Buffer.from(CANARY);
     await put(user, 1);
-    await flush(root, 'default.t', WAIT_MS);
+    await flush(root, 'default.t');
     await root.ok("ALTER ENCRYPTION SET KEYRING TO 'keys'");
     await root.ok("CREATE BACKUP SCHEDULE logged TO 'logged' EVERY '30 days' WITH LOG");
     const from = await eventually(async () => {
       const path = await root.value('SELECT last_backup FROM system.backup_schedules');
       assert.ok(path);
       return path;
-    }, WAIT_MS);
+    });
     await put(user, 2, small);
     await put(root, 2, small);
     const now = await root.value('SELECT now()::text');
@@ -331,7 +327,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
       await user.ok('INSERT INTO t (id, v) VALUES ($1, $2)', [id, randomBytes(256 << 10).toString('base64')]);
     }
     // A flush leaves half of each file for its row copy, and a compaction may merge two files that have none.
-    assert.match((await flush(root, 'default.t', WAIT_MS))!, /400 rows, 3 files/);
+    assert.match((await flush(root, 'default.t'))!, /400 rows, 3 files/);
     await compact(root, 'default.t');
     assert.deepEqual(
       stored(server, 'storage').filter((file) => statSync(file).size >= 80 << 20),

@@ -19,8 +19,7 @@ import { unzip } from '../lib/zip.js';
 
 const CANARY = 'qzvxjcanary',
   OLD = masterKey('a'),
-  NEW = masterKey('b'),
-  WAIT_MS = 120_000;
+  NEW = masterKey('b');
 const CONTENT = Buffer.concat([Buffer.from(CANARY), randomBytes(100_000)]);
 const UPLOADS = [CONTENT, CONTENT, Buffer.alloc(0)];
 const COLUMNS = '(id INT PRIMARY KEY, v TEXT, f FILE)',
@@ -31,7 +30,7 @@ const keys = (current: string, previous = '') => ({
 });
 const config = { ...keys(''), 'jobs.retry_backoff_ms': 200, 'jobs.max_retries': 10, 'storage.cold_cache_bytes': 0 };
 
-const soon = <T>(check: () => Promise<T>) => eventually(check, WAIT_MS);
+const soon = <T>(check: () => Promise<T>) => eventually(check);
 const body = async (reply: Promise<Response>) => Buffer.from(await (await reply).arrayBuffer());
 const status = (root: Client) =>
   root.rows('SELECT DISTINCT state, plain_files::int, rotated_at IS NOT NULL FROM system.encryption');
@@ -57,7 +56,7 @@ async function get(client: Client, table: string, id: number) {
 }
 
 async function runJob(root: Client, sql: string, client = root) {
-  const job = await awaitJob(root, /\b(UE|EN|BK|RS|CO)-\w+/.exec(await client.message(sql))![0], WAIT_MS);
+  const job = await awaitJob(root, /\b(UE|EN|BK|RS|CO)-\w+/.exec(await client.message(sql))![0]);
   assert.equal(job.status, 'completed', JSON.stringify(job));
 }
 
@@ -70,7 +69,7 @@ async function fill(server: Server) {
     await put(user, 't', id, content);
   }
   await put(root, 's', 0, CONTENT);
-  await flushAll(root, ['default.t', 'default.s'], WAIT_MS);
+  await flushAll(root, ['default.t', 'default.s']);
   await user.ok(`INSERT INTO t VALUES (9, '${CANARY}')`);
   await runJob(root, 'EXPORT USER DATA', user);
 }
@@ -188,7 +187,7 @@ describe('the encryption job', { concurrency: 3 }, () => {
     const ids = Array.from({ length: 140 }, (_, id) => id),
       content = (id: number) => Buffer.from(CANARY + (id % 135));
     for (const id of ids) await put(root, 'many', id, content(id));
-    await flushAll(root, ['default.far', 'default.many'], WAIT_MS);
+    await flushAll(root, ['default.far', 'default.many']);
     await root.all('SELECT * FROM far; DELETE FROM many WHERE id = 0');
 
     server.configure(keys(OLD));

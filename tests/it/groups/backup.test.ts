@@ -23,7 +23,7 @@ let original: unknown;
 const submit = async (server: Server, sql: string) => jobOf(await server.root().message(sql))!;
 
 async function run(server: Server, sql: string, status = 'completed'): Promise<string> {
-  const job = await awaitJob(server.root(), await submit(server, sql), 60_000);
+  const job = await awaitJob(server.root(), await submit(server, sql));
   assert.equal(job.status, status, JSON.stringify(job));
   return JSON.stringify(job);
 }
@@ -230,7 +230,7 @@ test('a restore survives the crashes of groups in each phase, and a backup fails
       await zero.start();
     }
     await node.start();
-    return JSON.stringify(await awaitJob(zero.root(), job, 60_000));
+    return JSON.stringify(await awaitJob(zero.root(), job));
   };
   for (const fault of ['restore.phase:1!', 'restore.activity:1!']) {
     for (const withZero of [false, true]) {

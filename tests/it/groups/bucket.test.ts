@@ -66,6 +66,6 @@ test('groups share a bucket', { list: 'qualify' }, async (t) => {
   await root.ok("DROP USER 'ann' IMMEDIATELY");
   await soon(async () => assert.deepEqual(await store.objects('db/'), []));
   const backup = jobOf(await root.message("BACKUP DATABASE TO 'storage://local/monday'"))!;
-  assert.equal((await awaitJob(root, backup, 60_000)).status, 'completed');
+  assert.equal((await awaitJob(root, backup)).status, 'completed');
   assert.notDeepEqual(await store.objects('db/monday'), []);
 });

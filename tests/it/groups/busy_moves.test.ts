@@ -4,6 +4,7 @@ import { readdirSync } from 'node:fs';
 import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
+import { armRunning, hold, replaceableFaults } from '../lib/faults.js';
 import { download, reference, storedName, uploadOk } from '../lib/files.js';
 import { addGroup, type Sharded, stopGroups, through, untilActive } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
@@ -26,7 +27,7 @@ before(async () => {
     'cluster.move_bytes_per_sec': 1 << 20,
     'auth.jwt_expiry_hours': 24,
   };
-  cluster = await startEightShards(config, { ...verifying(), ...clock.env });
+  cluster = await startEightShards(config, { ...verifying(), ...replaceableFaults, ...clock.env });
   [[zero], [one]] = [cluster.groups[0], await addGroup(cluster, 1, { env: { ...verifying(), ...clock.env } })];
   root = zero.root();
   ann = await zero.createUser('ann');
@@ -106,12 +107,12 @@ test('an upload that a move interrupts leaves no second file', async () => {
   await root.ok('CREATE USER TABLE a.scans (f FILE)');
   await move(0);
   const uploads = () => ann.rows("SELECT uploads FROM system.user_stats WHERE table_name = 'scans'");
-  const sql = "INSERT INTO a.scans SELECT FILE('f') WHERE pg_sleep(0.5)::text IS DISTINCT FROM 'x'";
+  const sql = "INSERT INTO a.scans SELECT FILE('f') WHERE pg_sleep(0.001)::text IS DISTINCT FROM 'x'";
+  const held = await hold([zero], 'sql.sleep');
   const upload = uploadOk(ann, sql, { f: 'content' });
-  await eventually(async () =>
-    assert.ok((await root.rows('SELECT user_id FROM system.queries')).flat().includes('ann')),
-  );
+  await held.reached();
   await move(1);
+  await armRunning([zero], [verifying().KALAMDB_FAULT]); // releases the upload
   await upload;
   assert.deepEqual(await uploads(), [['1']]);
 });

@@ -1,7 +1,6 @@
 // Tests the transactions that sharding rejects, and the implicit writes that it splits or relocates, on one server.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { setTimeout } from 'node:timers/promises';
 import { adjustableClock } from '../lib/clock.js';
 import { CLOSE, Streams } from '../lib/durable.js';
 import type { Client, Reply } from '../lib/http.js';
@@ -201,7 +200,7 @@ test('the stored response of a write to a SHARED table is erased with its user, 
   assert.equal(await insert(root), undefined);
   await eventually(async () => {
     clock.set(30);
-    await setTimeout(1200);
+    await clock.advance({ seconds: 2 }, server);
     clock.set(0); // a record that has not been deleted is valid again
     assert.match(JSON.stringify((await insert(root)) ?? 'replayed'), /23505/);
   });

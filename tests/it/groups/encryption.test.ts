@@ -27,7 +27,7 @@ const move = (node: Server, user: string, group: number) =>
 
 async function run(node: Server, sql: string, status = 'completed'): Promise<string> {
   const id = /\b[A-Z]{2}-\w+/.exec(await node.root().message(sql))![0];
-  const job = await awaitJob(node.root(), id, 90_000);
+  const job = await awaitJob(node.root(), id);
   assert.equal(job.status, status, JSON.stringify(job));
   return JSON.stringify(job);
 }

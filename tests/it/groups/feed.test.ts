@@ -7,8 +7,9 @@ import { assertSameData, findLeader, SECRET } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { addGroup, launchGroup, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
 import { Client } from '../lib/http.js';
-import { eventually, sleep } from '../lib/random.js';
+import { backOff, eventually, PATIENCE_MS } from '../lib/random.js';
 import { makeStorageDir, type Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { describe, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
@@ -16,12 +17,13 @@ import { Socket } from '../lib/ws.js';
 const SCHEMA = `CREATE NAMESPACE a; CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT);
   CREATE USER TABLE a.u (id INT PRIMARY KEY); INSERT INTO a.u VALUES (1)`;
 const contents = (node: Server) => node.root().rows('SELECT id, length(body), _seq FROM a.s ORDER BY id');
+const shortWaits = { 'cluster.replication_timeout_ms': 3000 }; // for the tests in which a group never responds
 const untilLogged = (node: Server, text: RegExp) => eventually(() => assert.match(node.log(), text));
 
 describe('groups of one node', { concurrency: false }, () => {
   let cluster: Sharded, first: Server, second: Server;
   before(async () => {
-    cluster = await startGroups([1], { 'cluster.replication_timeout_ms': 3000 });
+    cluster = await startGroups([1], { 'cluster.replication_timeout_ms': PATIENCE_MS });
     [first] = cluster.groups[0];
     await first.root().all(SCHEMA);
     for (let id = 1; id <= 6; id++) {
@@ -35,7 +37,7 @@ describe('groups of one node', { concurrency: false }, () => {
     const writer = (async () => {
       for (let id = 1000; !done; id++) {
         await first.root().all(`INSERT INTO a.s VALUES (${id}, ''); DELETE FROM a.s WHERE id = ${id - 5}`);
-        await sleep(20); // keeps the load light
+        await backOff(); // also in the long lists, so that the copy can catch up
       }
     })();
     try {
@@ -123,6 +125,7 @@ describe('groups of one node', { concurrency: false }, () => {
 
   test('a change of auth.users has reached all groups when it returns', async () => {
     const root = first.root();
+    const LEVEL = "SELECT raw_app_meta_data ->> 'level' FROM auth.users";
     const set = (level: unknown) =>
       `UPDATE auth.users SET raw_app_meta_data = jsonb_build_object('level', ${level}) WHERE true`;
     await root.all(`CREATE SHARED TABLE c.levels (n INT);
@@ -142,14 +145,19 @@ describe('groups of one node', { concurrency: false }, () => {
       () => root.post('/v1/api/copy?sql=COPY c.levels FROM STDIN', '4\n').then((response) => response.text()),
       () => wire.rows(`BEGIN; ${set(5)}`).then(() => wire.rows('COMMIT')),
     ];
-    for (const change of changes) {
+    for (const [level, change] of changes.entries()) {
       await second.pause();
-      const changing = change();
-      const waiting = sleep(200); // a change that does not wait has usually returned by then
-      const hasReturned = await Promise.race([changing.then(() => true), waiting.then(() => false)]);
-      process.kill(second.pid, 'SIGCONT');
+      let hasReturned = false;
+      const changing = change().finally(() => (hasReturned = true));
+      try {
+        await eventually(async () => assert.equal(await root.value(LEVEL), String(level)));
+        await settle(first);
+        await root.ok('SELECT 1');
+        assert.ok(!hasReturned, String(change));
+      } finally {
+        process.kill(second.pid, 'SIGCONT');
+      }
       await changing;
-      assert.ok(!hasReturned, String(change));
     }
     wire.close();
   });
@@ -158,6 +166,8 @@ describe('groups of one node', { concurrency: false }, () => {
     list: 'test-long',
   }, async () => {
     await second.kill();
+    first.configure(shortWaits);
+    await first.restart();
     const [empty] = await launchGroup(cluster, 1, 1);
     assert.match(await first.root().message('ALTER TABLE a.s ADD COLUMN n INT'), /Warning: group 1 has not applied/);
     await first.root().ok("INSERT INTO a.s VALUES (60, '', 7)");
@@ -184,6 +194,9 @@ describe('groups of one node', { concurrency: false }, () => {
   });
 
   test('without group 0, only stale reads of SHARED tables succeed', async () => {
+    second.configure(shortWaits);
+    await second.restart();
+    await eventually(() => contents(second));
     await first.stop();
     await second.root().ok('SELECT 1');
     await second.root().fail5xx('SELECT id FROM a.s', /from group 0/);

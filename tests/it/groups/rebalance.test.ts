@@ -1,61 +1,14 @@
 // Tests that a cluster grows and shrinks under load, and that moves survive a crash at each of their steps.
-// Runs alone: it measures how long a write waits for a move.
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import { assertSameData, findLeader } from '../lib/cluster.js';
 import { addGroup, startGroups, stopGroups } from '../lib/groups.js';
-import type { Client } from '../lib/http.js';
-import { scrape } from '../lib/metrics.js';
-import { MoveLoad, shardOf, startEightShards, verifying } from '../lib/moves.js';
-import { assertTiming, eventually, sleep } from '../lib/random.js';
+import { MoveLoad, shardOf, slowClients, startEightShards, verifying } from '../lib/moves.js';
+import { eventually, sleep } from '../lib/random.js';
+import { growAndShrink, untilShares } from '../lib/rebalancing.js';
 import { test } from '../lib/test.js';
 
-const untilShares = (root: Client, shares: number[]) =>
-  eventually(async () => {
-    assert.deepEqual((await root.rows('SELECT shards FROM system.raft_groups ORDER BY group_id')).flat(), shares);
-  }, 240_000);
-
-test('a cluster grows from one group to three and shrinks to two', async (t) => {
-  const cluster = await startEightShards({ 'cluster.auto_rebalance': true });
-  const load = new MoveLoad(cluster, false);
-  t.after(() => load.stop().then(() => stopGroups(cluster)));
-  const root = cluster.groups[0][0].root();
-  await load.start(8);
-  await addGroup(cluster, 1, { env: verifying() });
-  await untilShares(root, [4, 4]);
-  await addGroup(cluster, 1, { env: verifying() });
-  await untilShares(root, [3, 3, 2]);
-  await load.progress();
-
-  // The record of a backfill outlives the group that has stored it.
-  await root.ok('CREATE USER TABLE partial (a INT, b INT)');
-  for (let i = 0; ; i++) {
-    const dba = await cluster.groups[0][0].createUser(`dba${i}`, 'dba');
-    const shard = await shardOf(root, `dba${i}`);
-    if ((await root.value(`SELECT group_id FROM system.shards WHERE shard_id = ${shard}`)) === 1) {
-      await dba.all('INSERT INTO partial VALUES (1); UPDATE partial SET b = a WHERE true');
-      break;
-    }
-  }
-
-  await root.fail('CLUSTER REMOVE GROUP 1', undefined, /still has shards/);
-  const [[removed]] = cluster.groups.splice(1, 1);
-  await root.ok('CLUSTER DRAIN GROUP 1');
-  await untilShares(root, [4, 0, 4]);
-  await load.progress();
-  await root.ok('CLUSTER REMOVE GROUP 1');
-  assert.equal((await removed.wait()).code, 0);
-  await root.fail('DROP TABLE partial', undefined, /has not covered all users/);
-  await untilShares(root, [4, 4]);
-  await load.verify();
-
-  const metrics = await scrape(root.url, { authorization: `Bearer ${root.token}` });
-  assert.equal(metrics.get('cluster_moves_total{result="completed"}'), 4 + 2 + 3);
-  assert.equal(metrics.get('cluster_shards'), 4);
-  const pause = await root.value('SELECT max(last_pause_ms) FROM system.shards');
-  t.diagnostic(`longest pause ${pause} ms, longest write ${Math.round(load.longestMs)} ms`);
-  assertTiming(load.longestMs <= 250, `a write took ${load.longestMs} ms`);
-});
+test('a cluster grows from one group to three and shrinks to two', (t) => growAndShrink(t));
 
 // The group that passes each fault point while a shard moves from group 1 to group 2.
 const POINTS = {
@@ -76,7 +29,7 @@ const POINTS = {
 async function crashAt(t: TestContext, points: (keyof typeof POINTS)[]): Promise<void> {
   const envs = [verifying(), verifying(), verifying()];
   const cluster = await startEightShards({}, envs[0]);
-  const load = new MoveLoad(cluster, true);
+  const load = new MoveLoad(cluster, true, slowClients(10));
   t.after(() => load.stop().then(() => stopGroups(cluster)));
   await load.start(2);
   await addGroup(cluster, 1, { env: envs[1] });
@@ -114,7 +67,7 @@ test('a move survives a crash at each fault point', { list: 'qualify' }, (t) =>
 
 test('groups of three nodes rebalance 256 shards while their leaders are killed', { list: 'qualify' }, async (t) => {
   const cluster = await startGroups([3]);
-  const load = new MoveLoad(cluster, true);
+  const load = new MoveLoad(cluster, true, slowClients(10));
   t.after(() => load.stop().then(() => stopGroups(cluster)));
   await load.start(8);
   await addGroup(cluster, 3, { env: verifying() });

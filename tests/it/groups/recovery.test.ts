@@ -299,7 +299,7 @@ for (const [sql, task, error] of [
     const id = jobOf(await root.message(sql.replace('$', backup)))!;
     await soon(() => assert.ok(!one.alive()));
     await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
-    const job = await awaitJob(root, id, 60_000);
+    const job = await awaitJob(root, id);
     assert.equal(job.status, 'failed');
     assert.match(JSON.stringify(job), error);
     await runJob(root, `RESTORE SHARDS FROM '${backup}'`);

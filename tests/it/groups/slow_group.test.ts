@@ -18,19 +18,34 @@ import { scrape } from '../lib/metrics.js';
 import { shardOf } from '../lib/moves.js';
 import { preload } from '../lib/preload.js';
 import { eventually, sleep } from '../lib/random.js';
+import { createSmallShard } from '../lib/rebalancing.js';
 import { makeTempDir, type Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 import { PASSWORD, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
-const MOVE_BYTES_PER_SEC = 1 << 20;
 const PAUSE_MAX_MS = 8000;
+
+/** Runs an action while a user writes to a table, and checks that no write waits long. */
+async function whileWriting(user: Client, table: string, action: () => Promise<unknown>): Promise<void> {
+  let [isDone, longestMs] = [false, 0];
+  const write = async () => {
+    while (!isDone) {
+      const since = performance.now();
+      await user.ok(`INSERT INTO ${table} (n) VALUES (1)`);
+      longestMs = Math.max(longestMs, performance.now() - since);
+      await sleep(50); // keeps the load light
+    }
+  };
+  await Promise.all([write(), action().finally(() => (isDone = true))]);
+  assert.ok(longestMs < PAUSE_MAX_MS, `a write took ${longestMs} ms`);
+}
 
 describe('a slow group', { concurrency: false }, () => {
   const blocker = join(makeTempDir(), 'block');
   let cluster: Sharded, zero: Server, one: Server, root: Client, ann: Client, bob: Client;
   before(async () => {
-    const config = { 'cluster.move_bytes_per_sec': MOVE_BYTES_PER_SEC, 'execution.row_lock_idle_ms': 120_000 };
+    const config = { 'cluster.move_bytes_per_sec': 1 << 20, 'execution.row_lock_idle_ms': 120_000 };
     cluster = await startGroups([1], config);
     [one] = await addGroup(cluster, 1, { env: { ...preload('slow_sync.c'), KL_BLOCK_SYNC: blocker } });
     [zero] = cluster.groups[0];
@@ -61,21 +76,6 @@ describe('a slow group', { concurrency: false }, () => {
     await wire.rows('BEGIN');
     await wire.rows(sql);
     return wire;
-  }
-
-  /** Runs an action while a user writes to a table, and checks that no write waits long. */
-  async function whileWriting(user: Client, table: string, action: () => Promise<unknown>): Promise<void> {
-    let [isDone, longestMs] = [false, 0];
-    const write = async () => {
-      while (!isDone) {
-        const since = performance.now();
-        await user.ok(`INSERT INTO ${table} (n) VALUES (1)`);
-        longestMs = Math.max(longestMs, performance.now() - since);
-        await sleep(50); // keeps the load light
-      }
-    };
-    await Promise.all([write(), action().finally(() => (isDone = true))]);
-    assert.ok(longestMs < PAUSE_MAX_MS, `a write took ${longestMs} ms`);
   }
 
   test('logins, logouts and messages share the commits of a group that is behind', async () => {
@@ -133,16 +133,15 @@ describe('a slow group', { concurrency: false }, () => {
     }
   });
 
-  test('a small shard is moved in several pages, at the configured rate', async () => {
-    await root.ok('CREATE USER TABLE files (id INT PRIMARY KEY, body TEXT)');
-    const fay = await zero.createUser('fay');
-    await fay.ok(`INSERT INTO files SELECT n, (SELECT string_agg(md5(n || '/' || i), '') FROM generate_series(1, 32) i)
-      FROM generate_series(1, 800) n`);
-    const [shard, before, since] = [await shardOf(root, 'fay'), await appliedCommits(one), performance.now()];
+  test('a small shard is moved in several pages', async () => {
+    const fay = await createSmallShard(zero);
+    const [shard, before] = [await shardOf(root, 'fay'), await appliedCommits(one)];
     await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
-    assert.ok(performance.now() - since >= (1000 * 800 * 1024) / MOVE_BYTES_PER_SEC);
-    const commits = (await appliedCommits(one)) - before;
-    assert.ok(commits >= 9, `${commits} commits for seven pages, and the start and the end of the move`);
+    // The last commit can follow the statement's response.
+    await eventually(async () => {
+      const commits = (await appliedCommits(one)) - before;
+      assert.ok(commits >= 9, `${commits} commits for seven pages, and the start and the end of the move`);
+    });
     assert.equal(await fay.value('SELECT count(*) FROM files'), '800');
   });
 

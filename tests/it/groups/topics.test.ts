@@ -6,7 +6,7 @@ import { execFileSync } from 'node:child_process';
 import { after, before, describe, test } from 'node:test';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import type { Client, Row } from '../lib/http.js';
-import { eventually } from '../lib/random.js';
+import { eventually, PATIENCE_MS } from '../lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
 import { Socket } from '../lib/ws.js';
 
@@ -60,7 +60,7 @@ describe('one server', () => {
       '--consume-limit',
       '3',
     ];
-    const output = execFileSync(cliBinary, args, { env: cleanEnv(makeTempDir()), timeout: 30_000 });
+    const output = execFileSync(cliBinary, args, { env: cleanEnv(makeTempDir()), timeout: PATIENCE_MS });
     assert.match(output.toString(), new RegExp(`"partition_id": ?${own}`));
   });
 

@@ -4,11 +4,11 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { runJob } from '../lib/group_recovery.js';
-import { addGroup, type Sharded, startGroups, stopGroups } from '../lib/groups.js';
+import { addGroup, appliedCommits, type Sharded, startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { preload } from '../lib/preload.js';
-import { eventually, sleep } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { makeStorageDir, makeTempDir, previousFormat, Server, serverBinary } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 import { NEEDS_UPGRADE, schemaChanges } from '../lib/upgrade.js';
@@ -53,8 +53,7 @@ describe('a cluster of the previous format', { concurrency: false }, () => {
     const countSessions = () => root.value("SELECT count(*) FROM system.sessions WHERE user_id = 'ann'");
     const position = async () => {
       await one.root().ok('SELECT count(*) FROM news');
-      await sleep(250); // Raft publishes its position periodically
-      return Number(await one.root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
+      return await appliedCommits(one);
     };
     const [first, sessions, logouts] = [await position(), await countSessions(), [] as Promise<unknown>[]];
     writeFileSync(blocker, '');

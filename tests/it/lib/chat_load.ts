@@ -313,7 +313,7 @@ export class ChatLoad {
       if (message.subscription_id === 'messages') this.receive(user, (message.rows ?? []) as Row[]);
     };
     for (const copy of user.copies) copy.attach(socket);
-    for (const copy of user.copies) await copy.untilReady(WAIT_MS);
+    for (const copy of user.copies) await copy.untilReady();
   }
 
   /** Records the arrival of messages, and marks them as read. */

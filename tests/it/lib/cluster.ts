@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { Links } from './links.js';
 import { freePort } from './ports.js';
-import { eventually } from './random.js';
+import { eventually, PATIENCE_MS } from './random.js';
 import { cleanEnv, Server, serverBinary, type StartOptions } from './server.js';
 
 export const SECRET = '0123456789abcdef'.repeat(4);
@@ -86,7 +86,7 @@ export async function makeLeader(node: Server, observer = node): Promise<void> {
  * Asserts that the nodes have identical data at one log entry, and returns the digest. Writes may continue meanwhile.
  * Waits for nodes that lag behind, and ignores cluster members that are not in `nodes`.
  */
-export async function assertSameData(nodes: Server[], ms = 60_000): Promise<string> {
+export async function assertSameData(nodes: Server[], patienceMs = PATIENCE_MS): Promise<string> {
   const rows = await eventually(async () => {
     const ids = await Promise.all(
       nodes.map(async (node) =>
@@ -100,7 +100,7 @@ export async function assertSameData(nodes: Server[], ms = 60_000): Promise<stri
       nodes.map(() => null),
     );
     return wanted;
-  }, ms);
+  }, patienceMs);
   assert.equal(new Set(rows.map(([, digest]) => digest)).size, 1, `the digests differ: ${JSON.stringify(rows)}`);
   return String(rows[0][1]);
 }

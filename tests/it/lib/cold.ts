@@ -5,7 +5,7 @@ import { existsSync, readdirSync } from 'node:fs';
 import { keyringOf } from './auto_keyring.js';
 import { masterKey } from './encryption.js';
 import type { Client, Row } from './http.js';
-import { sleep } from './random.js';
+import { eventually, PATIENCE_MS } from './random.js';
 import { serverBinary } from './server.js';
 
 // Runs `kalamdb-server --check` on the data directory of a stopped server, and returns its report.
@@ -36,25 +36,25 @@ export const objectsIn = (storageDir: string): string[] =>
     .filter((f) => f.isFile() && !f.name.startsWith('.'))
     .map((f) => f.name);
 
-/** Waits for a job to finish, and returns its row in system.jobs. Fails after `ms` milliseconds. */
-export async function awaitJob(root: Client, id: string, ms = 30_000): Promise<Row> {
-  const end = Date.now() + ms;
-  for (let pause = 1; ; pause = Math.min(pause + 1, 50)) {
-    // Unlike eventually(), this loop fails immediately if the server is down.
-    const [job = {}] = await root.objects(`SELECT * FROM system.jobs WHERE job_id = '${id}'`);
-    if (job.finished_at) {
-      return job;
-    }
-    assert.ok(Date.now() < end, `the job did not finish in time: ${JSON.stringify(job)}`);
-    await sleep(pause); // Back off between polls, because jobs have a lower priority than queries.
-  }
+/**
+ * Waits for a job to finish, and returns its row in system.jobs. Fails at once if the server is down. Only benchmarks and
+ * the long lists have jobs that need more than the default patience.
+ */
+export async function awaitJob(root: Client, id: string, patienceMs = PATIENCE_MS): Promise<Row> {
+  const result = await eventually(async () => {
+    const rows = await root.objects(`SELECT * FROM system.jobs WHERE job_id = '${id}'`).catch((error: Error) => error);
+    assert.ok(!Array.isArray(rows) || rows[0]?.finished_at, `the job has not finished: ${JSON.stringify(rows)}`);
+    return rows;
+  }, patienceMs);
+  return Array.isArray(result) ? result[0] : Promise.reject(result);
 }
+
 // Extracts the job ID from a statement's result message. Returns undefined if the statement started no job.
 export const jobOf = (message: string) => /Job ID: (\S+)$/.exec(message)?.[1];
 
 // Runs statements that start jobs and waits for the jobs. Returns each job's final message in statement order, or
 // undefined for a statement that had nothing to do.
-async function run(root: Client, statements: string[], ms?: number): Promise<(string | undefined)[]> {
+async function run(root: Client, statements: string[], patienceMs?: number): Promise<(string | undefined)[]> {
   const results = await root.all(statements.join(';\n'));
   return await Promise.all(
     results.map(async ({ message }, i) => {
@@ -63,24 +63,24 @@ async function run(root: Client, statements: string[], ms?: number): Promise<(st
         assert.match(message!, /skipped: no pending/);
         return undefined;
       }
-      const job = await awaitJob(root, id, ms);
+      const job = await awaitJob(root, id, patienceMs);
       assert.ok(job.status === 'completed' || job.status === 'skipped', `${statements[i]}: ${JSON.stringify(job)}`);
       return String(job.message);
     }),
   );
 }
-export const flushAll = (root: Client, tables: string[], ms?: number) =>
+export const flushAll = (root: Client, tables: string[], patienceMs?: number) =>
   run(
     root,
     tables.map((t) => `STORAGE FLUSH TABLE ${t}`),
-    ms,
+    patienceMs,
   );
-export const compactAll = (root: Client, tables: string[], ms?: number) =>
+export const compactAll = (root: Client, tables: string[], patienceMs?: number) =>
   run(
     root,
     tables.map((t) => `STORAGE COMPACT TABLE ${t}`),
-    ms,
+    patienceMs,
   );
-export const flush = async (root: Client, table: string, ms?: number) =>
-  (await run(root, [`STORAGE FLUSH TABLE ${table}`], ms))[0];
+export const flush = async (root: Client, table: string, patienceMs?: number) =>
+  (await run(root, [`STORAGE FLUSH TABLE ${table}`], patienceMs))[0];
 export const compact = async (root: Client, table: string) => (await compactAll(root, [table]))[0];

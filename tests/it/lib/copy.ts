@@ -11,6 +11,7 @@
 //   auto  pk if the acknowledgment flags key columns, otherwise row. This works for any query.
 //
 // A resumed copy treats rows as upserts, and tolerates the deletion of a row that it never had.
+import assert from 'node:assert/strict';
 import type { Client, Row } from './http.js';
 import {
   Socket,
@@ -21,6 +22,7 @@ import {
   type OpenOptions,
   type SubscribeOptions,
 } from './ws.js';
+import { eventually } from './random.js';
 
 export type KeyMode = 'pk' | '_seq' | 'row' | 'auto';
 
@@ -101,16 +103,12 @@ export class Copy {
       subscription: { id: this.id, sql: this.sql, params: this.params, options },
     });
   }
-  async untilReady(ms = 15_000): Promise<void> {
-    const end = Date.now() + ms;
-    while (!this.ready) {
-      if (this.error) {
-        throw new Error(`${this.id}: ${JSON.stringify(this.error)} for ${this.sql}`);
-      }
-      if (this.socket!.closed || Date.now() > end) {
-        throw new Error(`${this.id} is not ready (${JSON.stringify(this.socket!.closed ?? 'timeout')}): ${this.sql}`);
-      }
-      await new Promise((done) => setTimeout(done, 2)); // polling interval
+  async untilReady(): Promise<void> {
+    await eventually(() =>
+      assert.ok(this.ready || this.error || this.socket!.closed, `${this.id} is not ready: ${this.sql}`),
+    );
+    if (!this.ready) {
+      throw new Error(`${this.id}: ${JSON.stringify(this.error ?? this.socket!.closed)} for ${this.sql}`);
     }
   }
   disconnect(): void {

@@ -7,7 +7,7 @@ import { addGroup, type Sharded, startGroups, through } from './groups.js';
 import type { Client } from './http.js';
 import type { Links } from './links.js';
 import { ListAppend } from './list_append.js';
-import { MoveLoad, shardOf } from './moves.js';
+import { MoveLoad, shardOf, slowClients } from './moves.js';
 import { eventually, type Random, sleep } from './random.js';
 import type { Server } from './server.js';
 import { Socket } from './ws.js';
@@ -50,7 +50,7 @@ export class CrashCluster {
   ) {
     this.nodes = cluster.groups.flat();
     this.root = this.nodes[0].root();
-    this.load = new MoveLoad(cluster, true, 2 * PAUSE_MS);
+    this.load = new MoveLoad(cluster, true, slowClients(2 * PAUSE_MS));
   }
 
   static async start(random: Random, links?: Links): Promise<CrashCluster> {

@@ -1,7 +1,7 @@
 // Erases users, and reads their receipts.
 import assert from 'node:assert/strict';
 import type { Client } from './http.js';
-import { eventually } from './random.js';
+import { eventually, PATIENCE_MS } from './random.js';
 
 export interface Kept {
   table: string;
@@ -10,7 +10,7 @@ export interface Kept {
 }
 
 /** Waits until the user's last erasure is done. Returns its number of SHARED rows, and the tables that kept some. */
-export const untilErased = (root: Client, user: string, ms = 90_000) =>
+export const untilErased = (root: Client, user: string, patienceMs = PATIENCE_MS) =>
   eventually(async () => {
     const [receipt] = await root.objects(
       `SELECT done_at, outstanding, shared_rows, kept::text AS kept, job_id FROM system.erasures
@@ -25,7 +25,7 @@ export const untilErased = (root: Client, user: string, ms = 90_000) =>
     }
     assert.equal(receipt.outstanding, null);
     return { rows: Number(receipt.shared_rows), kept: JSON.parse(String(receipt.kept ?? '[]')) as Kept[] };
-  }, ms);
+  }, patienceMs);
 
 /** Erases a user, and returns the result of untilErased. */
 export async function erase(root: Client, user: string) {

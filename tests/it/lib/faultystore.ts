@@ -1,13 +1,14 @@
 // A proxy in front of an object store that records requests and injects faults on demand.
 import { createServer, request as send, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import { deliverLate } from './links.js';
 import { listen } from './ports.js';
 
 export type StoreFault =
   | { kind: 'status'; status: number; code: string; only?: RegExp } // responds to matching requests with this error
   | { kind: 'stall' | 'truncate' | 'damage' } // stalls, truncates or corrupts the bodies of GET responses
   | { kind: 'clock'; offMs: number } // offsets the store's clock, against which S3 request times are checked
-  | { kind: 'delay'; ms: number } // delays requests
+  | { kind: 'delay'; ms: number } // simulates a slow link
   | { kind: 'hang' } // never responds
   | { kind: 'refuse' }; // refuses connections
 
@@ -120,7 +121,7 @@ export class FaultyStore {
     }
     const delay = this.take('delay');
     if (delay?.kind === 'delay') {
-      await new Promise((done) => setTimeout(done, delay.ms));
+      await new Promise<void>((done) => deliverLate(delay.ms, done));
     }
     // Health probes are exempt from a fault that is injected a limited number of times, so that they do not use up its
     // count.

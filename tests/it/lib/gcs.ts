@@ -7,6 +7,9 @@ import { position, Versions } from './object_versions.js';
 import { listen } from './ports.js';
 import { escapeXml as escape } from './store_rules.js';
 
+// timing: Google limits the write rate and the lifetime of tokens in real time, and the server must tolerate both
+const nowMs = () => performance.now();
+
 const pageItems = 1000;
 
 class GcsError extends Error {
@@ -132,7 +135,7 @@ export class Gcs {
       return;
     }
     const token = randomBytes(20).toString('hex');
-    this.tokens.set(token, Date.now() + 3_600_000);
+    this.tokens.set(token, nowMs() + 3_600_000);
     this.tokensIssued++;
     response.writeHead(200, { 'content-type': 'application/json' });
     response.end(JSON.stringify({ access_token: token, expires_in: 3599, token_type: 'Bearer' }));
@@ -143,7 +146,7 @@ export class Gcs {
       this.tokens.clear();
     }
     const until = this.tokens.get((request.headers.authorization ?? '').replace(/^Bearer /, ''));
-    if (until === undefined || until < Date.now()) {
+    if (until === undefined || until < nowMs()) {
       throw new GcsError(401, 'AuthenticationRequired', 'Authentication required.');
     }
   }
@@ -200,11 +203,11 @@ export class Gcs {
 
   // An object accepts one write per second. Source: Cloud Storage, "Quotas & limits".
   private store(key: string, content: Buffer): void {
-    if (performance.now() - (this.writtenAt.get(key) ?? -Infinity) < 1000) {
+    if (nowMs() - (this.writtenAt.get(key) ?? -Infinity) < 1000) {
       this.throttledWrites++;
       throw new GcsError(429, 'SlowDown', 'The object exceeded the rate limit for mutations.');
     }
-    this.writtenAt.set(key, performance.now());
+    this.writtenAt.set(key, nowMs());
     this.objects.set(key, content);
     this.versions.write(key);
   }

@@ -4,8 +4,9 @@ import { SECRET, stoppingWith } from './cluster.js';
 import { Client } from './http.js';
 import type { Links } from './links.js';
 import { freePort } from './ports.js';
-import { eventually, sleep } from './random.js';
+import { eventually } from './random.js';
 import { type Config, makeStorageDir, Server, type StartOptions } from './server.js';
+import { settle } from './settle.js';
 
 export interface Sharded {
   /** The nodes of each group. */
@@ -108,8 +109,8 @@ export async function groupOf(root: Client, user: string): Promise<number> {
   return Number(await root.value(sql, [user]));
 }
 
-/** Returns the number of log entries that a node has applied. */
+/** Returns the number of log entries that the only node of a group has applied, once it is idle. */
 export async function appliedCommits(node: Server): Promise<number> {
-  await sleep(250); // Raft publishes its position periodically
-  return Number(await node.root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
+  await settle(node);
+  return Number(await node.root().value('SELECT max(last_applied) FROM system.cluster_groups'));
 }

@@ -1,7 +1,7 @@
 // A background workload that inserts rows through every node of a cluster while a test disturbs the cluster.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { eventually, sleep } from './random.js';
+import { backOff, eventually } from './random.js';
 import type { Server } from './server.js';
 
 let nextId = 1;
@@ -38,7 +38,7 @@ export class Inserts {
       if (reply?.error?.code === 'DISK_FULL') {
         this.rejected.add(id);
       }
-      await sleep(20); // delay before the next attempt
+      await backOff();
     }
   }
 

@@ -15,6 +15,11 @@ interface Connection {
 /** The address at which the proxies for the connections of an attached node listen. */
 const hostOf = (id: number) => `127.0.1.${id}`;
 
+/** Simulates the latency of a slow link. No assertion may depend on an upper bound of `delayMs`. */
+export function deliverLate(delayMs: number, deliver: () => void): void {
+  setTimeout(deliver, delayMs); // timing: a slow link is the subject of these tests
+}
+
 /** Starts a proxy to `port` that delays both directions, and returns its port. */
 export async function delayed(port: number, delayMs: number): Promise<number> {
   const proxy = createServer({ noDelay: true }, (near) => {
@@ -23,8 +28,8 @@ export async function delayed(port: number, delayMs: number): Promise<number> {
       [near, far],
       [far, near],
     ]) {
-      from.on('data', (data) => setTimeout(() => to.write(data), delayMs));
-      from.on('close', () => setTimeout(() => to.destroy(), delayMs));
+      from.on('data', (data) => deliverLate(delayMs, () => to.write(data)));
+      from.on('close', () => deliverLate(delayMs, () => to.destroy()));
       from.on('error', () => undefined);
     }
   });

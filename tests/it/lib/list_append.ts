@@ -4,7 +4,7 @@
 // writers, from which the dependencies between the transactions follow. A serializable history has no cycle of them.
 import assert from 'node:assert/strict';
 import { isNetworkError } from './http.js';
-import { type Random, sleep } from './random.js';
+import { backOff, type Random } from './random.js';
 import { type Address, isInDoubt, isTransient, Wire, WireError } from './wire.js';
 
 const ACTIVE_LISTS = 4;
@@ -16,6 +16,9 @@ interface Operation {
   append?: number;
   read?: number[];
 }
+
+/** A logical clock, which orders the starts and the ends of all transactions. */
+let ticks = 0;
 
 export interface Transaction {
   operations: Operation[];
@@ -188,7 +191,7 @@ export class ListAppend {
 
   private async transact(wire: Wire): Promise<void> {
     const { operations, sql } = this.generate();
-    const t: Transaction = { operations, sql, outcome: 'committed', start: performance.now(), end: Infinity };
+    const t: Transaction = { operations, sql, outcome: 'committed', start: ++ticks, end: Infinity };
     this.history.push(t);
     const reads = operations.filter(({ append }) => !append);
     for (const [i, request] of sql.entries()) {
@@ -201,7 +204,7 @@ export class ListAppend {
         return;
       }
     }
-    t.end = performance.now();
+    t.end = ++ticks;
     assert.deepEqual(reads, [], `a read returned no row: ${sql}`);
   }
 
@@ -220,7 +223,7 @@ export class ListAppend {
         wire?.close();
         wire = undefined;
         if (!(error instanceof WireError ? isTransient(error.fields.C) : isNetworkError(error as Error))) throw error;
-        await sleep(20); // avoids a busy loop while a node is down
+        await backOff();
       }
     };
   }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { SECRET } from './cluster.js';
 import { addGroup, type Sharded, through } from './groups.js';
 import { type Client, isNetworkError, type Reply, type Row } from './http.js';
-import { eventually, sleep } from './random.js';
+import { backOff, eventually, sleep } from './random.js';
 import { type Config, makeStorageDir, Server } from './server.js';
 import type { TransactionReply } from './transaction.js';
 import { type Message, Socket } from './ws.js';
@@ -31,7 +31,7 @@ export const shardOf = async (root: Client, user: string) =>
   Number(await root.value('SELECT shard_id FROM system.users WHERE user_id = $1', [user]));
 
 /** The rows that one writer inserts, with consecutive ids. */
-interface Series {
+export interface Series {
   /** The account that reads the rows. */
   client: Client;
   table: string;
@@ -44,8 +44,19 @@ interface Series {
 /** The body of a response, which has the status 0 if none arrived. */
 type Outcome = Partial<TransactionReply> & { http: number };
 
-/** A request is abandoned after this time, so that its retry competes with it if it was only delayed. */
-const PATIENCE_MS = 6000;
+/** How the clients of a MoveLoad space their requests. */
+interface Pacing {
+  pause(): Promise<void>;
+  /** Returns the signal at which a request is abandoned, so that its retry competes with it if it was only delayed. */
+  deadline?(): AbortSignal;
+}
+
+/** Returns the pacing for the long lists, whose nodes can be frozen or cut off. */
+export const slowClients = (pauseMs: number): Pacing => ({
+  pause: () => sleep(pauseMs),
+  deadline: () => AbortSignal.timeout(6000),
+});
+
 const OUTAGE_CODES: unknown[] = ['CLUSTER_UNAVAILABLE', 'NOT_LEADER', 'OVERLOADED'];
 
 /** Returns the group in which a transaction began, which is byte 11 of its id. */
@@ -56,8 +67,6 @@ export class MoveLoad {
   private readonly series: Series[] = [];
   /** `transferred` counts only the commits on a SHARED table, because their final group is known. */
   readonly counts = { rows: 0, retries: 0, subscriptions: 0, commits: 0, transferred: 0, restarted: 0 };
-  /** The longest time that a write took, including its retries. */
-  longestMs = 0;
   private readonly consumed = new Map<string, string>();
   private readonly writers: Promise<unknown>[] = [];
   private readonly readers: Promise<unknown>[] = [];
@@ -70,7 +79,7 @@ export class MoveLoad {
   constructor(
     private readonly cluster: Sharded,
     private readonly hasOutages: boolean,
-    private readonly pauseMs = 10,
+    private readonly pacing: Pacing = { pause: backOff },
   ) {}
 
   async start(nUsers: number): Promise<void> {
@@ -153,7 +162,7 @@ export class MoveLoad {
   }
 
   private async attempt(client: Client, path: string, body: object, headers = {}): Promise<Outcome> {
-    const signal = this.hasOutages ? AbortSignal.timeout(PATIENCE_MS) : undefined;
+    const signal = this.pacing.deadline?.();
     const response = await this.atNextNode(client)
       .post(path, body, headers, signal)
       .catch((error) => assert.ok(signal?.aborted || isNetworkError(error), error));
@@ -168,7 +177,7 @@ export class MoveLoad {
         return outcome;
       }
       this.counts.retries++;
-      await sleep(5 * this.pauseMs); // waits for an election or a restart
+      await this.pacing.pause(); // waits for an election or a restart
     }
   }
 
@@ -184,16 +193,14 @@ export class MoveLoad {
 
   private async keepWriting(series: Series, write: (series: Series) => Promise<number>): Promise<void> {
     while (this.stage === 'writing') {
-      const began = performance.now();
       const nRows = await write(series);
       series.written += nRows;
       this.counts.rows += nRows;
-      this.longestMs = Math.max(this.longestMs, performance.now() - began);
-      await sleep(this.pauseMs); // keeps the load light
+      await this.pacing.pause(); // keeps the load light
     }
   }
 
-  private async insert({ client, table, written }: Series): Promise<number> {
+  protected async insert({ client, table, written }: Series): Promise<number> {
     const headers = this.hasOutages ? { 'idempotency-key': `${written + 1}` } : {};
     await this.send(client, 'sql', { sql: `INSERT INTO ${table} (id) VALUES (${written + 1})` }, headers);
     return 1;
@@ -224,7 +231,7 @@ export class MoveLoad {
         return await abandon(sql, outcome);
       }
       transaction_id = outcome.transaction_id;
-      await sleep(this.pauseMs); // lets faults happen between the requests
+      await this.pacing.pause(); // lets faults happen between the requests
     }
 
     const headers = { 'idempotency-key': transaction_id };
@@ -262,7 +269,7 @@ export class MoveLoad {
         socket?.subscribe('s', `SELECT * FROM ${table}`, { from });
         this.counts.subscriptions += socket ? 1 : 0;
       }
-      await sleep(2 * this.pauseMs); // lets the subscriber miss some writes before it resumes
+      await this.pacing.pause(); // lets the subscriber miss some writes before it resumes
     }
     await socket?.close();
   }
@@ -290,7 +297,7 @@ export class MoveLoad {
         const ack = await this.send<Row>(worker, 'topics/ack', { ...group, partition_id, upto_offset });
         acknowledged.set(partition_id, Number(ack.acknowledged_offset));
       }
-      await sleep(3 * this.pauseMs); // keeps the load light
+      await this.pacing.pause(); // keeps the load light
     }
   }
 }

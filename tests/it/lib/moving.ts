@@ -155,3 +155,6 @@ export async function startMoving(options: StartOptions): Promise<Server> {
   zero.companion = mover;
   return zero;
 }
+
+/** Retries `lock`, because another group releases a lock just after its statement has returned. A lease lasts longer. */
+export const afterRelease = (lock: () => Promise<unknown>) => eventually(lock, 2000);

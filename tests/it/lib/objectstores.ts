@@ -3,6 +3,7 @@
 //
 // s3rver does not verify version 4 signatures, so a proxy in front of it verifies them with aws4, an implementation
 // that is independent of the server's. The proxies of both emulators also apply the rules of store_rules.ts.
+import assert from 'node:assert/strict';
 import aws4 from 'aws4';
 import { spawn, type ChildProcess } from 'node:child_process';
 import { createHash, createHmac } from 'node:crypto';
@@ -11,10 +12,10 @@ import { connect } from 'node:net';
 import { dirname, join, resolve } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { Gcs } from './gcs.js';
 import type { Versions } from './object_versions.js';
 import { freePort, listen } from './ports.js';
+import { eventually } from './random.js';
 import { makeTempDir } from './server.js';
 import { AzureRules, S3Rules, storeError, type StoreReply, type StoreRequest } from './store_rules.js';
 
@@ -54,19 +55,15 @@ async function run(args: string[], port: number): Promise<() => Promise<void>> {
   child.unref(); // Lets the test process exit even if a failed test never stops the child.
   children.add(child);
   const gone = new Promise<void>((done) => child.once('exit', () => done()));
-  for (const end = Date.now() + 60_000; ; await sleep(50)) {
-    // polling interval
-    const open = await new Promise<boolean>((done) => {
+  const failure = `${args.join(' ')} does not listen on port ${port}`;
+  await eventually(async () => {
+    const isOpen = await new Promise<boolean>((done) => {
       const socket = connect(port, '127.0.0.1', () => done(true)).on('error', () => done(false));
       socket.on('connect', () => socket.destroy());
     });
-    if (open) {
-      break;
-    }
-    if (child.exitCode !== null || Date.now() > end) {
-      throw new Error(`${args.join(' ')} does not listen on port ${port}`);
-    }
-  }
+    assert.ok(isOpen || child.exitCode !== null, failure);
+  });
+  assert.equal(child.exitCode, null, failure);
   return async () => {
     child.ref();
     child.kill('SIGKILL');

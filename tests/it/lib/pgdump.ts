@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { flush } from './cold.js';
 import { type PgClient, Postgres } from './pg.js';
+import { PATIENCE_MS } from './random.js';
 import { Server, cleanEnv, cliBinary } from './server.js';
 import { longIf, test } from './test.js';
 import { PASSWORD, Wire } from './wire.js';
@@ -92,7 +93,7 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
       cwd: server.dir,
       env: { ...cleanEnv(server.dir), PGPASSWORD: PASSWORD, PGAPPNAME: 'nightly' },
       encoding: 'utf8',
-      timeout: 60_000,
+      timeout: PATIENCE_MS,
     });
   const dump = (...args: string[]) =>
     run(

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { TestContext } from 'node:test';
-import { eventually } from './random.js';
+import { eventually, PATIENCE_MS } from './random.js';
 import { build, cleanEnv, makeTempDir } from './server.js';
 
 /** Creates a directory with the files. Commands that are still running are stopped after the test. */
@@ -29,8 +29,11 @@ export function createProject(t: TestContext, files: Record<string, string> = {}
         return started.exited;
       },
       /** Waits until the output matches, and fails if the command exits first. */
-      async prints(pattern: RegExp, ms = 60_000) {
-        await eventually(() => assert.ok(child.exitCode !== null || pattern.test(started.output), started.output), ms);
+      async prints(pattern: RegExp, patienceMs = PATIENCE_MS) {
+        await eventually(
+          () => assert.ok(child.exitCode !== null || pattern.test(started.output), started.output),
+          patienceMs,
+        );
         return pattern.exec(started.output) ?? assert.fail(started.output);
       },
     };

@@ -6,7 +6,7 @@ import { Auth, core, createClient, LogLevel, type ClientOptions, type KalamError
 import { Client, isNetworkError, type Reply } from './http.js';
 import { isLinearizable, type Call } from './linearizable.js';
 import { ListAppend } from './list_append.js';
-import { eventually, pace, sleep, type Random } from './random.js';
+import { backOff, eventually, pace, type Random } from './random.js';
 import type { Server } from './server.js';
 import { Wire } from './wire.js';
 
@@ -88,7 +88,7 @@ async function send(client: Client, sql: string): Promise<Reply | 'refused' | 'u
   if (typeof reply !== 'string' && reply.http === 200) {
     return reply;
   }
-  await sleep(20); // avoids a busy loop while a node is down
+  await backOff();
   if (typeof reply === 'string') {
     return reply;
   }
@@ -111,6 +111,7 @@ export async function registers(context: WorkloadContext): Promise<Workload> {
   await clients[0].ok("CREATE TABLE default.registers (id INT PRIMARY KEY, value INT) WITH (TYPE = 'SHARED')");
   const histories: Call[][] = [];
   let [begun, values, seen] = [0, 0, 0];
+  let ticks = 0; // a logical clock, which orders the starts and the ends of the calls
 
   async function step(client: Client): Promise<void> {
     const id = Math.floor(begun++ / CALLS_OF_A_REGISTER);
@@ -123,9 +124,9 @@ export async function registers(context: WorkloadContext): Promise<Workload> {
     } else if (kind === 'write') {
       sql = `INSERT INTO default.registers VALUES (${id}, ${wrote}) ON CONFLICT (id) DO UPDATE SET value = ${wrote}`;
     }
-    const start = performance.now();
+    const start = ++ticks;
     const reply = await send(client, sql);
-    const call = { start, end: reply === 'unknown' ? Infinity : performance.now(), at: client.url };
+    const call = { start, end: reply === 'unknown' ? Infinity : ++ticks, at: client.url };
     const result = typeof reply === 'string' ? undefined : reply.results[0];
     if (reply === 'refused' || (kind === 'read' && !result)) {
       return;
@@ -145,7 +146,7 @@ export async function registers(context: WorkloadContext): Promise<Workload> {
     async verify() {
       for (const client of clients) {
         const last = new Map((await client.rows('SELECT id, value FROM default.registers')) as [number, number][]);
-        const now = performance.now();
+        const now = ++ticks;
         histories.forEach((calls, id) => calls.push({ start: now, end: now, found: last.get(id) ?? 0 }));
       }
       histories.forEach((calls, id) =>
@@ -193,7 +194,7 @@ export async function ledger(context: WorkloadContext): Promise<Workload> {
     while (!outcomes.has(id)) {
       await sdk.insert('default.ledger', { id }, { idempotencyKey: `row ${id}` }).then(
         () => outcomes.set(id, 'written'),
-        (error: KalamError) => (error.retryable ? sleep(20) : Promise.reject(error)), // delay before the retry
+        (error: KalamError) => (error.retryable ? backOff() : Promise.reject(error)),
       );
     }
   }
@@ -258,7 +259,7 @@ export async function transfers(context: WorkloadContext): Promise<Workload> {
           // A retryable error can surface here, because the SDK limits its retries.
           assert.ok(error.retryable || IN_DOUBT.includes(error.code), error);
           doubtful++;
-          await sleep(20); // delay after a failure, as in send()
+          await backOff();
         },
       );
   async function audit(client: Client): Promise<void> {

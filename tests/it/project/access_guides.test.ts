@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { type TestContext, test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { adjustableClock } from '../lib/clock.js';
 import type { Client } from '../lib/http.js';
 import { Server } from '../lib/server.js';
 
@@ -11,8 +11,8 @@ function blocks(guide: string, kind: string): string[] {
   return [...page.matchAll(new RegExp(`^\`\`\`${kind}\\n([^]*?)^\`\`\``, 'gm'))].map((match) => match[1]!);
 }
 
-async function startWith(t: TestContext, guide: string): Promise<Server> {
-  const server = await Server.start();
+async function startWith(t: TestContext, guide: string, env = {}): Promise<Server> {
+  const server = await Server.start({ env });
   t.after(() => server.stop());
   for (const sql of blocks(guide, 'sql')) await server.root().all(sql);
   return server;
@@ -58,17 +58,18 @@ test('a user cannot exceed or reset the monthly quota', async (t) => {
 });
 
 test('a table with history returns to an earlier state', async (t) => {
-  const server = await startWith(t, 'history');
+  const clock = adjustableClock();
+  const server = await startWith(t, 'history', clock.env);
   const alice = await server.createUser('alice');
   await alice.ok("INSERT INTO diary.notes VALUES (1, 'a'), (2, 'b')");
-  await sleep(5); // separates the commits from the timestamp
+  await clock.advance({ seconds: 1 }, server); // separates the commits from the timestamp
   const time = await alice.value('SELECT now()::text');
   const restore = blocks('history', 'text')
     .find((text) => text.startsWith('BEGIN'))!
     .replace("'1 day ago'", `TIMESTAMP '${time}'`);
   const asAlice = restore.replace(/^((?:DELETE|INSERT).*);/gm, "EXECUTE AS USER 'alice' ($1);");
   for (const run of [() => alice.all(restore), () => server.root().all(asAlice)]) {
-    await sleep(5); // separates the commits from the timestamp
+    await clock.advance({ seconds: 1 }, server); // separates the commits from the timestamp
     await alice.all(`UPDATE diary.notes SET title = 'x' WHERE id = 1; DELETE FROM diary.notes WHERE id = 2;
       INSERT INTO diary.notes VALUES (3, 'c')`);
     await run();

@@ -8,7 +8,7 @@ import { describe, test } from 'node:test';
 import WebSocket from 'ws';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { scrape } from '../lib/metrics.js';
-import { eventually } from '../lib/random.js';
+import { backOff, eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { supabaseConfig } from '../lib/supabase.js';
 
@@ -99,8 +99,8 @@ describe('documentation examples', { concurrency: false }, () => {
       }
     }
     const sockets: Socket[] = [];
-    const setTimer = (run: (...args: unknown[]) => void, ms: number, ...args: unknown[]) =>
-      setTimeout(() => stopped || run(...args), ms).unref();
+    const setTimer = (run: (...args: unknown[]) => void, _ms: number, ...args: unknown[]) =>
+      backOff().then(() => stopped || run(...args));
     try {
       await server.root().all(`CREATE NAMESPACE w;
         CREATE TABLE w.notes (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER');

@@ -1,23 +1,25 @@
 // Runs the statements of the published walkthroughs on a new server, and checks the documented results.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { Copy, canonical } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
-import { eventually, sleep } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Socket, type Ack, type Batch, type Change } from '../lib/ws.js';
 
+const clock = adjustableClock();
 let server: Server;
 let root: Client;
 before(async () => {
-  server = await Server.start();
+  server = await Server.start({ env: clock.env });
   root = server.root();
 });
 after(async () => {
   await server.stop();
 });
 
-const now = () => Date.now() * 1000;
+const now = () => clock.now() * 1000;
 const isRecent = (us: unknown) => {
   assert.equal(typeof us, 'number');
   assert.ok(Math.abs((us as number) - now()) < 120e6, `recent: ${us}`);
@@ -52,7 +54,7 @@ describe('A: chat with AI', { concurrency: false }, () => {
         user_id TEXT NOT NULL,
         event_type TEXT NOT NULL,
         created_at TIMESTAMP DEFAULT NOW()
-      ) WITH (TYPE = 'STREAM', TTL_SECONDS = 30);`),
+      ) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600);`),
       /stream table chat\.typing_events created successfully/,
     );
   });
@@ -219,7 +221,7 @@ describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
     );
     await root.message(`CREATE TABLE docs.presence (
         doc_id TEXT PRIMARY KEY, user_id TEXT, cursor_position INT, last_seen TIMESTAMP DEFAULT NOW()
-      ) WITH (TYPE = 'STREAM', TTL_SECONDS = 5);`);
+      ) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600);`);
     const copy = new Copy(root, 'doc', "SELECT * FROM docs.content WHERE doc_id = 'project-proposal'", 'pk', {
       last_rows: 1,
     });
@@ -239,20 +241,20 @@ describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
     copy.disconnect();
     await root.ok("SUBSCRIBE TO docs.content WHERE doc_id = 'project-proposal' OPTIONS (last_rows=1);");
 
-    const begun = performance.now();
     await root.message(
       "INSERT INTO docs.presence (doc_id, user_id, cursor_position) VALUES ('project-proposal', 'alice', 7)",
     );
     assert.equal(await root.value('SELECT COUNT(*) FROM docs.presence'), '1');
-    await sleep(Math.max(0, 4000 - (performance.now() - begun)));
-    await eventually(async () => assert.equal(await root.value('SELECT COUNT(*) FROM docs.presence'), '0'));
-    assert.ok(performance.now() - begun > 4900, 'the row expired before its five seconds');
+    await clock.advance({ minutes: 55 }, server);
+    assert.equal(await root.value('SELECT COUNT(*) FROM docs.presence'), '1');
+    await clock.advance({ minutes: 6 }, server);
+    assert.equal(await root.value('SELECT COUNT(*) FROM docs.presence'), '0');
   });
 
   test('sensors', async () => {
     await root.message(`CREATE TABLE iot.sensor_data (
         sensor_id TEXT PRIMARY KEY, temperature DOUBLE, humidity DOUBLE, timestamp TIMESTAMP DEFAULT NOW()
-      ) WITH (TYPE = 'STREAM', TTL_SECONDS = 10);`);
+      ) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600);`);
     await root.message(`CREATE TABLE iot.metrics (
         sensor_id TEXT PRIMARY KEY, avg_temp DOUBLE, max_temp DOUBLE, min_temp DOUBLE, hour TIMESTAMP
       ) WITH (TYPE = 'SHARED', FLUSH_POLICY = 'interval:3600');`);

@@ -4,7 +4,7 @@ import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { test } from '../lib/test.js';
 import { OpenTransaction, post } from '../lib/transaction.js';
-import { eventually, seeded } from '../lib/random.js';
+import { eventually, jitter, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { type Change, Socket } from '../lib/ws.js';
 
@@ -319,7 +319,7 @@ test('kill -9 around COMMIT leaves all of a migration or nothing', async () => {
       (a) => a.status === 'success',
       () => false,
     );
-    await new Promise((done) => setTimeout(done, random.int(12))); // kill the server at a random point in the commit
+    await jitter(random, 11); // kill the server at a random point in the commit
     await server.kill();
     const acknowledged = await committed;
     await server.start();

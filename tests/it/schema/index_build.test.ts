@@ -63,7 +63,7 @@ for (const type of ['USER', 'SHARED']) {
     await fill(table, rows);
     let stop = false;
     let next = rows;
-    let slowest = 0;
+    let writes = 0;
     let rejected = 0;
     const writers = Array.from({ length: 16 }, async () => {
       while (!stop && !aborted) {
@@ -79,9 +79,8 @@ for (const type of ['USER', 'SHARED']) {
           `BEGIN; DELETE FROM ${table} WHERE id = ${id}; INSERT INTO ${table} VALUES (${id}, ${newId}, 'z'); ` +
             `${random.pick(['COMMIT', 'ROLLBACK'])}`,
         ]);
-        const t0 = Date.now();
         const reply = await root.sql(sql);
-        slowest = Math.max(slowest, Date.now() - t0);
+        writes++;
         if (reply.status === 'error') {
           assert.match(reply.error!.message, /violates unique constraint/, sql);
           rejected++;
@@ -89,21 +88,17 @@ for (const type of ['USER', 'SHARED']) {
       }
     });
     let unique = 0;
-    const create = async (sql: string) => {
-      const t0 = Date.now();
-      const reply = await root.sql(sql);
-      return { reply, ms: Date.now() - t0 };
-    };
     const [a, b] = await Promise.all([
-      create(`CREATE INDEX ${type}_k ON ${table} (k)`),
-      create(`CREATE INDEX ${type}_kid ON ${table} (k, id)`),
+      root.sql(`CREATE INDEX ${type}_k ON ${table} (k)`),
+      root.sql(`CREATE INDEX ${type}_kid ON ${table} (k, id)`),
     ]);
-    assert.equal(a.reply.status, 'success', JSON.stringify(a.reply.error));
-    assert.equal(b.reply.status, 'success', JSON.stringify(b.reply.error));
-    await sleep(100); // lets some writes run after the build
+    assert.equal(a.status, 'success', JSON.stringify(a.error));
+    assert.equal(b.status, 'success', JSON.stringify(b.error));
+    const writesDuringBuild = writes;
+    await eventually(() => assert.ok(writes > writesDuringBuild + 100));
     stop = true;
     await Promise.all(writers);
-    console.log(`${type}: built in ${a.ms} and ${b.ms} ms; slowest write: ${slowest} ms; ${rejected} rejected`);
+    console.log(`${type}: ${writesDuringBuild} writes during the build; ${rejected} rejected`);
     await checkIndex(table, `${type}_k`.toLowerCase(), 'k');
 
     // Build unique indexes while writers create and remove duplicates.
@@ -127,7 +122,7 @@ for (const type of ['USER', 'SHARED']) {
           assert.ok(reply.status === 'success' || reply.error!.sqlstate === '23505', JSON.stringify(reply.error));
         }
       });
-      const { reply } = await create(`CREATE UNIQUE INDEX ${type}_u${round} ON ${table} (u)`);
+      const reply = await root.sql(`CREATE UNIQUE INDEX ${type}_u${round} ON ${table} (u)`);
       stop = true;
       await Promise.all(duplicators);
       if (reply.status === 'success') {

@@ -144,7 +144,7 @@ describe('a sorted index build', { concurrency: true }, () => {
       root.ok('CREATE INDEX by_k_u ON t (k, u)'),
       root.message("DROP USER 'ann' IMMEDIATELY"),
     ]);
-    await awaitJob(root, jobOf(message)!, 120_000);
+    await awaitJob(root, jobOf(message)!);
     await server.kill();
     assert.deepEqual(filesWith(server.dataDir, 'erasedcanary'), []);
   });

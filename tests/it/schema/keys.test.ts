@@ -113,9 +113,8 @@ describe('primary keys', { concurrency: false }, () => {
           }
         }
         const compare = async () =>
-          await eventually(
-            async () => assert.deepEqual(copy.snapshot(), canonical(await root.objects(`SELECT * FROM ${table}`))),
-            3000,
+          await eventually(async () =>
+            assert.deepEqual(copy.snapshot(), canonical(await root.objects(`SELECT * FROM ${table}`))),
           );
         await compare();
         assert.deepEqual(copy.anomalies, []);
@@ -186,13 +185,11 @@ describe('primary keys', { concurrency: false }, () => {
     await eventually(async () => assert.equal(await root.value('SELECT COUNT(*) FROM k.away'), '0'));
     await root.ok("INSERT INTO k.away VALUES (2, 'b')");
     await copy.connect();
-    await eventually(
-      () =>
-        assert.deepEqual(
-          [...copy.rows.values()].map((r) => r.id),
-          [2],
-        ),
-      1500,
+    await eventually(() =>
+      assert.deepEqual(
+        [...copy.rows.values()].map((r) => r.id),
+        [2],
+      ),
     );
     copy.disconnect();
   });

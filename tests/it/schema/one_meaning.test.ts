@@ -5,6 +5,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
+import { PATIENCE_MS } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
@@ -18,7 +19,7 @@ before(async () => {
 after(() => server.stop());
 
 function kalam(...args: string[]): string {
-  const options = { cwd: server.dir, env: cleanEnv(server.dir), encoding: 'utf8', timeout: 25_000 } as const;
+  const options = { cwd: server.dir, env: cleanEnv(server.dir), encoding: 'utf8', timeout: PATIENCE_MS } as const;
   const result = spawnSync(cliBinary, ['-p', String(server.port), ...args], options);
   assert.equal(result.status, 0, result.stderr);
   return result.stdout;

@@ -78,7 +78,7 @@ test('the settings of a transaction last across its requests, and follow its sav
   assert.deepEqual([await admin(TIMEOUT), await admin(`ROLLBACK; ${TIMEOUT}`)], ['40s', '1min']);
   const limited = await begin(root);
   await limited('SET statement_timeout = 20');
-  await assert.rejects(limited('SELECT pg_sleep(5)'), /57014/);
+  await assert.rejects(limited('SELECT pg_sleep(1000)'), /57014/);
 });
 
 test('a function reads the values of the SET clauses of its callers', async () => {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import type { Client, Reply } from '../lib/http.js';
-import { eventually, scaled, seeded, sleep } from '../lib/random.js';
+import { eventually, jitter, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { type Change, Socket } from '../lib/ws.js';
@@ -268,7 +268,7 @@ test('after kill -9, a transaction is in both tables or in neither', { singleGro
       }
     });
     await eventually(() => assert.ok(acked.size > 40 * (round + 1)));
-    await sleep(random.range(50, 400));
+    await jitter(random, 450);
     await server.kill();
     alive = false;
     await Promise.all(writers);

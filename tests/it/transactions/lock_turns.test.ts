@@ -38,7 +38,7 @@ const untilCount = (query: string, n: number) =>
 const untilWaiters = (n: number) => untilCount('SELECT count(DISTINCT waiting_id) FROM system.lock_waits', n);
 
 test('the holder of a contended lock passes the running and queued statements of its account', async () => {
-  const SLEEP = 'SELECT pg_sleep(25)';
+  const SLEEP = 'SELECT pg_sleep(1000)';
   const sleeping = `FROM system.queries WHERE sql LIKE 'SELECT pg_sleep%'`;
   await lockRoom();
   const edits = attackers.map((attacker) => attacker.ok(EDIT));

@@ -3,14 +3,19 @@
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
+import { AdvisoryGate } from '../lib/advisory_gate.js';
+import { adjustableClock } from '../lib/clock.js';
 import { flush } from '../lib/cold.js';
 import { Copy, canonical } from '../lib/copy.js';
+import { hold, replaceableFaults } from '../lib/faults.js';
 import type { Client } from '../lib/http.js';
-import { eventually, long, pace, scaled, sleep } from '../lib/random.js';
+import { eventually, jitter, long, pace, scaled, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { test } from '../lib/test.js';
 import { Socket, type Change } from '../lib/ws.js';
 
+const random = seeded('long writes');
 let server: Server;
 before(async () => {
   server = await Server.start({ config: { 'execution.writers': 3 } });
@@ -78,7 +83,7 @@ test('changes of long and short writes are delivered in _seq order', async () =>
   const all = [root.ok(`INSERT INTO w.s SELECT i, 0 FROM generate_series(1, ${few}) AS g(i)`)];
   for (let i = 1; i <= 50; i++) {
     all.push(root.ok(`INSERT INTO w.s VALUES (${-i}, 0)`));
-    await sleep(5); // spreads the short writes over the duration of the long one
+    await jitter(random, 10); // spreads the short writes over the duration of the long one
   }
   await Promise.all(all);
   await eventually(() => assert.equal(seen, few + 50));
@@ -96,7 +101,7 @@ test('a long write is atomic across a concurrent schema change and across a cras
   assert.deepEqual(await root.rows('SELECT COUNT(*), SUM(more) FROM w.c'), [[String(rows), String(7 * rows)]]);
   assert.equal(await root.value('SELECT COUNT(*) FROM w.c WHERE v = 0'), String(rows));
   const lost = root.sql('UPDATE w.c SET v = 1 WHERE id > 0').catch(() => undefined);
-  await sleep(60); // after this delay, the kill usually interrupts the UPDATE
+  await jitter(random, 120); // the kill usually interrupts the UPDATE
   await server.kill();
   await lost;
   await server.start();
@@ -337,12 +342,27 @@ test('a user with read-only access to a table never blocks its writers', { list:
   }
 });
 
-test('a function call does not exempt other statements from the transaction timeout', async (t) => {
-  const own = await Server.start({ config: { 'execution.transaction_timeout_ms': 200 } });
-  t.after(() => own.stop());
-  await own.root().all(`CREATE USER TABLE notes (n INT); CREATE FUNCTION note(seconds float) RETURNS int
-    LANGUAGE plpgsql AS $$ BEGIN INSERT INTO notes VALUES (1); PERFORM pg_sleep(seconds); RETURN 1; END $$`);
+test('a function call does not exempt other statements from the transaction timeout', async () => {
+  const clock = adjustableClock();
+  const config = { 'execution.transaction_timeout_ms': 200_000, 'execution.statement_timeout_ms': 3_600_000 };
+  await using own = await Server.start({ config, env: { ...clock.env, ...replaceableFaults } });
+  await own.root().all(`CREATE USER TABLE notes (n INT); CREATE FUNCTION note(waits bool) RETURNS int
+    LANGUAGE plpgsql AS $$ BEGIN INSERT INTO notes VALUES (1); IF waits THEN PERFORM ${AdvisoryGate.WAIT}; END IF;
+    RETURN 1; END $$`);
   const ann = await own.createUser('ann');
-  await ann.fail('BEGIN; SELECT note(0); INSERT INTO notes SELECT 2 FROM pg_sleep(5); COMMIT', undefined, /200/);
-  assert.equal(await ann.value('SELECT note(0.3)'), 1);
+  const sql = 'BEGIN; SELECT note(false); INSERT INTO notes SELECT 2 FROM pg_sleep(1000); COMMIT';
+  const held = await hold([own], 'sql.sleep');
+  const failed = ann.fail(sql, undefined, /200000/);
+  await held.reached();
+  clock.jump({ seconds: 201 });
+  await held.release();
+  await failed;
+  await settle(own);
+
+  using gate = await AdvisoryGate.close(own);
+  const noted = ann.value('SELECT note(true)');
+  await gate.reached();
+  clock.jump({ seconds: 201 });
+  await gate.open();
+  assert.equal(await noted, 1);
 });

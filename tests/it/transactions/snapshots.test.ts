@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { after, before } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { adjustableClock } from '../lib/clock.js';
 import { flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
@@ -183,16 +183,20 @@ test('an erasure waits for snapshots and cursors only for the maximum age', asyn
 });
 
 test('a snapshot has a maximum age', async () => {
-  const ageMs = 500; // long enough for the first statement of a transaction
-  const own = await Server.start({ config: { 'execution.snapshot_max_age_ms': ageMs } });
+  const clock = adjustableClock();
+  const config = {
+    'execution.snapshot_max_age_ms': 180_000,
+    'execution.transaction_idle_ms': 600_000,
+    'execution.transaction_timeout_ms': 600_000,
+  };
+  await using own = await Server.start({ config, env: clock.env });
   await own.root().all(schema);
   const declared = await OpenTransaction.begin(own.root(), `BEGIN READ ONLY; ${total}`);
   const undeclared = await OpenTransaction.begin(own.root(), `BEGIN; ${total}`);
-  await sleep(ageMs + 10); // lets the snapshots expire
+  await clock.advance({ seconds: 181 }, own); // lets the snapshots expire
   await declared.fails(total, '72000');
   await undeclared.all(total);
   await own.root().all(pay);
-  await sleep(ageMs + 10); // lets the new snapshot expire
+  await clock.advance({ seconds: 181 }, own); // lets the new snapshot expire
   await undeclared.fails(total, '40001');
-  await own.stop();
 });

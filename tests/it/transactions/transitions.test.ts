@@ -11,21 +11,19 @@ import { armRunning, hold, pointsOf, replaceableFaults } from '../lib/faults.js'
 import { addGroup, groupOf, stopGroups } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
 import { shardOf, startEightShards } from '../lib/moves.js';
-import { eventually, sleep } from '../lib/random.js';
+import { eventually, jitter, PATIENCE_MS, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { describe, hasMovingShards, test } from '../lib/test.js';
 import { Wire, WireError } from '../lib/wire.js';
 
-const PATIENCE_MS = 60_000;
-/** The time before the release for an action that may have to wait for the lock. No result depends on it. */
-const HEAD_START_MS = 100;
+const random = seeded('transitions');
+/** The longest time before the release for an action that may have to wait for the lock. No result depends on it. */
+const HEAD_START_MS = 200;
 const config = {
   'server.workers': 4,
   'execution.query_threads': 4, // one of them is held
   'execution.writers': 4,
   'execution.row_lock_idle_ms': 600_000,
-  'execution.statement_timeout_ms': PATIENCE_MS,
-  'execution.transaction_timeout_ms': PATIENCE_MS,
 };
 
 /** The outcome of a statement is one of these, or the SQLSTATE of its error. */
@@ -121,9 +119,8 @@ class Cell {
       UNION ALL SELECT sql FROM system.queries WHERE user_id IN ${users}`;
     await eventually(async () => assert.deepEqual(await rowsOfAllNodes(remains), []));
 
-    // Another group releases the lock of a statement just after that has returned, and long before a lease expires.
     const lock = () => root.all(`BEGIN; LOCK ${this.table} NOWAIT; COMMIT`);
-    await (hasMovingShards ? eventually(lock, 2000) : lock());
+    await (hasMovingShards ? (await import('../lib/moving.js')).afterRelease(lock) : lock());
   }
 
   close(): void {
@@ -327,7 +324,7 @@ async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
 
   await action.run(cell);
   const finished = action.finish?.(cell);
-  await Promise.race([finished, sleep(HEAD_START_MS)]);
+  await Promise.race([finished, jitter(random, HEAD_START_MS)]);
   await armRunning(nodes, []);
   const mayWaitAgain = cell.statement.restarts && action.outcomes.includes('42501');
   if (step.isLocked && !action.outcomes.includes(SUCCESS) && !mayWaitAgain) {

@@ -9,7 +9,7 @@ import { flush } from '../lib/cold.js';
 import type { Client, Reply } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
 import { Postgres } from '../lib/pg.js';
-import { eventually, quick, type Random, scaled, seeded, sleep } from '../lib/random.js';
+import { eventually, jitter, quick, type Random, scaled, seeded } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Wire, type WireError } from '../lib/wire.js';
@@ -166,7 +166,7 @@ for (const lock of ['PERFORM FROM rooms WHERE id = 1 FOR UPDATE', 'UPDATE rooms 
       t.after(() => wire.close());
       for (let i = 0; i < (quick ? 200 : scaled(1500)); i++) {
         await wire.rows(`INSERT INTO ${ns}.t (v) ${source}`);
-        if (random.chance(0.5)) await sleep(random.int(3)); // lets the writer begin batches without locks
+        if (random.chance(0.5)) await jitter(random, 2); // lets the writer begin batches without locks
       }
     }
     await Promise.all([`SELECT 0 FROM ${ns}.rooms`, ...Array(6).fill('VALUES (0)')].map(runClient));

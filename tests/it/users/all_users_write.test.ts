@@ -1,6 +1,7 @@
 // Tests INSERT, UPDATE and DELETE over all users, inside transactions and as jobs.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
+import { AdvisoryGate } from '../lib/advisory_gate.js';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
@@ -272,11 +273,12 @@ test("a serializable write in one request does not miss a user's first row", {
   singleGroup: 'wide transaction',
 }, async () => {
   const t = await notes();
-  const write = root.all(`BEGIN; ${all(`UPDATE ${t} SET n = 1 WHERE n = 0`)}; SELECT pg_sleep(0.4); COMMIT`);
-  await root.ok('SELECT pg_sleep(0.1)');
+  using gate = await AdvisoryGate.close(server);
+  const write = root.all(`BEGIN; ${all(`UPDATE ${t} SET n = 1 WHERE n = 0`)}; SELECT ${AdvisoryGate.WAIT}; COMMIT`);
+  await gate.reached();
   await root.ok(as(last, `INSERT INTO ${t} (id) VALUES (1)`));
+  await gate.open();
   await write;
-  // On a busy machine, the insert may follow the commit.
   const newest = await root.value(all(`SELECT max(_seq) FROM ${t} WHERE n = 1`));
   assert.equal(await count(`${t} WHERE n = 0 AND _seq < ${newest}`), 0);
 });

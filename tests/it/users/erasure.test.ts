@@ -9,7 +9,7 @@ import { flush } from '../lib/cold.js';
 import { filesWith } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { startGcs } from '../lib/objectstores.js';
-import { eventually, long, sleep } from '../lib/random.js';
+import { eventually, jitter, long, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { FaultyStore } from '../lib/faultystore.js';
 import { describe, test } from '../lib/test.js';
@@ -328,7 +328,7 @@ describe('erasure with an unreachable storage', {
     await createStorage();
     await eraseDuringOutage('cid');
     const [name, object] = [...store.gcs.objects].find(([key]) => key.endsWith('.parquet'))!;
-    for (let i = 0; i < 100; i++) {
+    for (let i = 0; i < 1000; i++) {
       // enough objects that deleting them cannot finish before DROP STORAGE
       store.gcs.objects.set(name.replace(/\d+\.parquet$/, `${1000 + i}.parquet`), object);
     }
@@ -354,11 +354,12 @@ describe('a server that is killed during an erasure', { concurrency: false }, ()
   test('resumes the erasure after a restart and deletes everything', async () => {
     const root = server.root();
     await setUp(root);
+    const random = seeded('kills');
     for (let round = 0; round < 8; round += long ? 1 : 3) {
       const user = `u${round}`;
       const canaries = await fill(root, await server.createUser(user));
       assert.match(await root.message(`DROP USER '${user}'`), /being erased/);
-      await sleep(round * round * 6);
+      await jitter(random, round * round * 12);
       await server.kill();
       await server.start();
       await root.sql(`CREATE USER '${user}' WITH PASSWORD '${password}' REUSE NAME ROLE 'user'`).then(async (reply) => {

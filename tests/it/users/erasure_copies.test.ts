@@ -166,7 +166,7 @@ test('a trigger that never ends fails only the erasure of its user', { list: 'te
     await eventually(() => assert.rejects(untilErased(root, user, 1), /a trigger did not finish/));
   }
   await root.all("CREATE USER 'cy'; DROP USER 'cy' IMMEDIATELY");
-  await untilErased(root, 'cy', 30_000);
+  await untilErased(root, 'cy');
 });
 
 test('an erasure deletes replaced files, and those that its triggers copy', async (t) => {

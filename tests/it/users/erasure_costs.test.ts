@@ -53,6 +53,6 @@ test("only an administrator's IMMEDIATELY ends the pause after an expensive pass
   );
 
   await root.ok("DROP USER 'cat' IMMEDIATELY");
-  await untilErased(root, 'cat', 30_000);
+  await untilErased(root, 'cat');
   await untilErased(root, 'bob', 10_000);
 });
