@@ -31,3 +31,11 @@ kl_unit_program(unit base crypto http object_store types copy text messages kv r
 # These tests replace functions of the C library, which must not affect the other tests.
 kl_unit_program(unit-os os)
 kl_unit_program(unit-client client cli)
+
+# Calls of these functions go to __wrap_NAME in the tests, which calls the original unless a test has asked otherwise.
+target_sources(unit PRIVATE sleep_hook.c)
+target_link_options(unit PRIVATE LINKER:--wrap=crypt_r,--wrap=gettimeofday,--wrap=nanosleep)
+target_sources(unit-os PRIVATE os/virtual_time.c)
+target_link_options(unit-os PRIVATE
+    LINKER:--wrap=clock_gettime,--wrap=pthread_cond_clockwait,--wrap=pthread_cond_timedwait
+    LINKER:--wrap=pthread_cond_wait,--wrap=sched_yield,--wrap=setpriority)

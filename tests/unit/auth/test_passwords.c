@@ -1,7 +1,7 @@
 /* Tests the password policy, password hashing, and the inputs that verification must reject. */
 #include "helper.h"
 
-#include <time.h>
+#include <crypt.h>
 
 static void check(const struct kl_password_policy *p, const char *password, const char *text) {
     struct kl_err err = {0};
@@ -99,33 +99,39 @@ static void invalid_hash_matches_no_password(void **state) {
     }
 }
 
-/* Checks that a failed login takes about as long for an account without a password as for an account with one. */
-static void missing_hash_takes_as_long_as_a_real_one(void **state) {
-    char hash[KL_PASSWORD_HASH_MAX];
-    kl_clock_set_ops(NULL);
-    OK(kl_password_hash(8, KL_S("x"), hash, &world.err));
-    int64_t start = kl_clock_mono_ns();
-    assert_false(kl_password_verify(kl_slice_str(hash), KL_S("y"), 8));
-    int64_t real = kl_clock_mono_ns() - start;
-    start = kl_clock_mono_ns();
-    assert_false(kl_password_verify(KL_SLICE_NONE, KL_S("y"), 8));
-    int64_t none = kl_clock_mono_ns() - start;
-    /* Verifying without a hash must take similar time; the margin is wide because the machine may be busy. */
-    assert_true(none > real / 4);
+static thread_local uint64_t bcrypt_rounds;
+
+typeof(crypt_r) __real_crypt_r, __wrap_crypt_r;
+
+/* Counts the rounds of each hash, to which its duration is proportional. The setting begins with "$2b$COST$". */
+char *__wrap_crypt_r(const char *password, const char *setting, struct crypt_data *data) {
+    char *hash = __real_crypt_r(password, setting, data);
+    if (hash != nullptr && hash[0] == '$') {
+        bcrypt_rounds += UINT64_C(1) << atoi(setting + 4);
+    }
+    return hash;
 }
 
-/* Checks that a wrong password for a cheap hash takes the time of the configured cost, which is 32 times its own. */
+static uint64_t rounds_of_failed_login(struct kl_slice hash, int cost) {
+    bcrypt_rounds = 0;
+    assert_false(kl_password_verify(hash, KL_S("y"), cost));
+    return bcrypt_rounds;
+}
+
+/* Checks that a failed login needs as much work for an account without a password as for an account with one. */
+static void missing_hash_takes_as_long_as_a_real_one(void **state) {
+    char hash[KL_PASSWORD_HASH_MAX];
+    OK(kl_password_hash(8, KL_S("x"), hash, &world.err));
+    assert_int_equal(rounds_of_failed_login(kl_slice_str(hash), 8), 1 << 8);
+    assert_int_equal(rounds_of_failed_login(KL_SLICE_NONE, 8), 1 << 8);
+}
+
+/* Checks that a wrong password for a cheap hash needs the work of the configured cost, which is 32 times its own. */
 static void cheap_hash_fails_as_slowly_as_a_missing_one(void **state) {
     char hash[KL_PASSWORD_HASH_MAX];
     OK(kl_password_hash(4, KL_S("x"), hash, &world.err));
-    const struct kl_slice hashes[] = {kl_slice_head(kl_slice_str(hash), 60), KL_SLICE_NONE};
-    double took[2];
-    for (size_t i = 0; i < KL_LEN(hashes); i++) {
-        clock_t start = clock();
-        assert_false(kl_password_verify(hashes[i], KL_S("y"), 9));
-        took[i] = (double)(clock() - start);
-    }
-    assert_true(took[0] > took[1] / 3 && took[0] < took[1] * 3);
+    assert_int_equal(rounds_of_failed_login(kl_slice_head(kl_slice_str(hash), 60), 9), 1 << 9);
+    assert_int_equal(rounds_of_failed_login(KL_SLICE_NONE, 9), 1 << 9);
 }
 
 /* Checks the examples of RFC 4013, and passwords that PostgreSQL uses unchanged because SASLprep rejects them. */

@@ -276,11 +276,11 @@ static void threads_have_their_own_random_numbers(void **state) {
 static void clocks(void **state) {
     assert_true(kl_clock_wall_us() > 1700000000000000);
     int64_t before = kl_clock_mono_ns();
-    assert_true(kl_clock_mono_ns() >= before);
+    assert_true(before <= kl_clock_mono_ns());
     kl_clock_set_ops(&fake_clock);
     fake_us = 42;
     assert_int_equal(kl_clock_wall_us(), 42);
-    assert_true(kl_clock_mono_ns() >= before); /* the fake clock does not replace the monotonic clock */
+    assert_true(before <= kl_clock_mono_ns()); /* the fake clock does not replace the monotonic clock */
 }
 
 int main(void) {

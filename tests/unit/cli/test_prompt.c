@@ -65,8 +65,8 @@ static bool handle_request(int fd, const char *request, const char *body) {
         fake_json(fd, 200, json);
     } else if (sql && strstr(sql, "slow")) {
         *slow_received = true;
-        usleep(5000000); /* longer than the test waits for the cancellation */
-        return false;
+        json_decref(in);
+        return fake_stay_silent(fd);
     } else {
         char *text = json_dumps(json_object_get(in, "sql"), JSON_ENCODE_ANY);
         snprintf(json, sizeof(json),
@@ -103,9 +103,9 @@ static void open_prompt(void) {
     seen = 0;
 }
 
-/* Waits until `text` appears in the output after the previous match. Fails the test after 8 seconds. */
+/* Waits until `text` appears in the output after the previous match. Fails the test if the output ends first. */
 static void expect(const char *text) {
-    for (int64_t end = kl_clock_mono_ms() + 8000; kl_clock_mono_ms() < end;) {
+    for (;;) {
         const char *found =
             screen.len > seen ? memmem(screen.data + seen, screen.len - seen, text, strlen(text)) : NULL;
         if (found != NULL) {
@@ -114,13 +114,11 @@ static void expect(const char *text) {
         }
         struct pollfd p = {.fd = terminal, .events = POLLIN};
         char bytes[4096];
-        if (poll(&p, 1, 100) > 0) {
-            ssize_t n = read(terminal, bytes, sizeof(bytes));
-            if (n <= 0) {
-                break;
-            }
-            kl_buf_append(&screen, bytes, (size_t)n);
+        ssize_t n = poll(&p, 1, PATIENCE_MS) > 0 ? read(terminal, bytes, sizeof(bytes)) : 0;
+        if (n <= 0) {
+            break;
         }
+        kl_buf_append(&screen, bytes, (size_t)n);
     }
     fail_msg("not shown: %s\nin:\n%.*s", text, (int)(screen.len - seen), screen.data + seen);
 }
@@ -268,10 +266,8 @@ static void an_interrupt_stops_a_statement(void **state) {
     expect("kalam> ");
     type("slow;\n");
     WAIT_FOR(*slow_received);
-    int64_t start_ms = kl_clock_mono_ms();
     type("\x03");
     expect("cancelled");
-    assert_true(kl_clock_mono_ms() - start_ms < 3000);
     expect("kalam> ");
     close_prompt();
 }

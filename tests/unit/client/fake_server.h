@@ -44,6 +44,13 @@ static inline void fake_json(int fd, int status, const char *json) {
     fake_write(fd, json, strlen(json));
 }
 
+/* Sends no response, and waits until the client disconnects. Returns false, as the result of a handler. */
+static inline bool fake_stay_silent(int fd) {
+    for (char byte; recv(fd, &byte, 1, 0) > 0;) {
+    }
+    return false;
+}
+
 /* Passes each request on a connection to the handler, until the client disconnects or the handler returns false. */
 static inline void fake_serve(int fd, fake_handler handler) {
     static char text[1 << 20];

@@ -6,10 +6,14 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "../wait.h"
 #include "client/client.h"
 #include "fake_server.h"
 
+#include <poll.h>
 #include <sys/syscall.h>
+
+static int client_fd; /* the socket of the latest call of connect() */
 
 static struct kl_client *client_for(const struct fake_server *server, int timeout_ms, int cancel_fd) {
     struct kl_client_options options = {
@@ -48,7 +52,7 @@ static bool echo_back(int fd, const char *request, const char *body) {
 /* Checks that a query sends its SQL, namespace and token, and that invalid UTF-8 and header injection are rejected. */
 static void a_query_round_trip(void **state) {
     struct fake_server server = fake_start(echo_back);
-    struct kl_client *client = client_for(&server, 5000, -1);
+    struct kl_client *client = client_for(&server, PATIENCE_MS, -1);
     kl_client_set_token(client, "tok.en");
     for (int i = 1; i <= 3; i++) {
         struct kl_reply reply;
@@ -80,7 +84,7 @@ static bool close_each(int fd, const char *request, const char *body) {
 /* Checks that the client reconnects if the server closes the connection after each response. */
 static void a_closed_connection_is_opened_again(void **state) {
     struct fake_server server = fake_start(close_each);
-    struct kl_client *client = client_for(&server, 5000, -1);
+    struct kl_client *client = client_for(&server, PATIENCE_MS, -1);
     for (int i = 0; i < 5; i++) {
         struct kl_reply reply;
         struct kl_err err = {0};
@@ -89,7 +93,7 @@ static void a_closed_connection_is_opened_again(void **state) {
         }
         assert_true(reply.took_ms == 1.5);
         kl_reply_deinit(&reply);
-        usleep(20000); /* give the close time to reach the client */
+        assert_int_equal(poll(&(struct pollfd){.fd = client_fd, .events = POLLRDHUP}, 1, PATIENCE_MS), 1);
     }
     kl_client_free(client);
     fake_stop(&server);
@@ -125,7 +129,7 @@ static bool login_server(int fd, const char *request, const char *body) {
  * error. */
 static void an_expired_login_is_renewed_once(void **state) {
     struct fake_server server = fake_start(login_server);
-    struct kl_client *client = client_for(&server, 5000, -1);
+    struct kl_client *client = client_for(&server, PATIENCE_MS, -1);
     struct kl_err err = {0};
     struct kl_reply reply;
     assert_int_equal(kl_client_login(client, "alice", "wrong", &err), KL_E_INVALID_CREDENTIALS);
@@ -188,16 +192,14 @@ static void a_rejected_token_is_replaced_once(void **state) {
     fake_stop(&server);
 }
 
-static bool silent(int fd, const char *request, const char *body) {
-    usleep(3000000); /* longer than the client's timeout */
-    return false;
-}
+static bool silent(int fd, const char *request, const char *body) { return fake_stay_silent(fd); }
 
 static bool force_self_connect;
 
 /* Overrides connect() of the C library. If force_self_connect is set, it first binds the socket to the destination
  * address, so that the client connects to itself. */
 int connect(int fd, const struct sockaddr *to, socklen_t len) {
+    client_fd = fd;
     if (force_self_connect && bind(fd, to, len) != 0) {
         return -1;
     }
@@ -207,7 +209,7 @@ int connect(int fd, const struct sockaddr *to, socklen_t len) {
 static void a_connection_to_itself_is_refused(void **state) {
     struct fake_server server;
     close(listener_open(&server.port)); /* find a port that has no listener */
-    struct kl_client *client = client_for(&server, 2000, -1);
+    struct kl_client *client = client_for(&server, PATIENCE_MS, -1);
     struct kl_reply reply;
     struct kl_err err = {0};
     force_self_connect = true;
@@ -222,9 +224,7 @@ static void timeouts_and_cancellation(void **state) {
     struct fake_server server = fake_start(silent);
     struct kl_client *client = client_for(&server, 100, -1);
     struct kl_reply reply;
-    int64_t start = kl_clock_mono_ms();
     assert_int_equal(run_query(client, "SELECT 1", &reply, NULL), KL_E_TIMEOUT);
-    assert_true(kl_clock_mono_ms() - start < 2000);
     kl_client_free(client);
     fake_stop(&server);
 
@@ -263,7 +263,7 @@ static void the_next_address_is_used(void **state) {
     }
     fake_stop(&servers[0]);
     struct kl_client_options options = {
-        .url = urls[0], .others = urls + 1, .n_others = KL_LEN(urls) - 1, .timeout_ms = 5000, .cancel_fd = -1};
+        .url = urls[0], .others = urls + 1, .n_others = KL_LEN(urls) - 1, .timeout_ms = PATIENCE_MS, .cancel_fd = -1};
     struct kl_client *client = kl_client_new(&options);
     struct kl_query query = {.sql = KL_S("INSERT"), .namespace_id = "app"};
     struct kl_reply reply;
@@ -297,7 +297,7 @@ static bool reject_large_body(int fd, const char *request, const char *body) {
 
 static void http_level_errors_are_parsed(void **state) {
     struct fake_server server = fake_start(reject_large_body);
-    struct kl_client *client = client_for(&server, 5000, -1);
+    struct kl_client *client = client_for(&server, PATIENCE_MS, -1);
     struct kl_reply reply;
     assert_int_equal(run_query(client, "SELECT 1", &reply, NULL), KL_OK);
     assert_true(reply.failed);

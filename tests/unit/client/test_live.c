@@ -6,6 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "../wait.h"
 #include "client/internal.h"
 #include "fake_server.h"
 #include "http/websocket/websocket.h"
@@ -158,7 +159,7 @@ static struct kl_client *client_for(const struct fake_server *server, const char
 
 static void expect(struct kl_watch *live, enum kl_watch_kind kind, struct kl_watch_event *event) {
     struct kl_err err = {0};
-    enum kl_rc rc = kl_watch_next(live, 5000, event, &err);
+    enum kl_rc rc = kl_watch_next(live, PATIENCE_MS, event, &err);
     if (rc != KL_OK || event->kind != kind) {
         fail_msg("%s %s: kind %d, not %d", kl_rc_name(rc), err.msg, event->kind, kind);
     }
@@ -192,7 +193,7 @@ static void subscription_lifecycle(void **state) {
     /* The fake server returns the client's `from` resume option as the deleted row's id. */
     expect(live, KL_WATCH_DELETE, &e);
     assert_string_equal(json_string_value(json_object_get(json_array_get(e.old_values, 0), "id")), "200");
-    assert_int_equal(kl_watch_next(live, 5000, &e, &err), KL_E_EXEC);
+    assert_int_equal(kl_watch_next(live, PATIENCE_MS, &e, &err), KL_E_EXEC);
     assert_non_null(strstr(err.msg, "SCHEMA_CHANGED"));
     kl_watch_free(live);
     kl_client_free(client);
@@ -256,7 +257,7 @@ static void hostile_messages_are_errors(void **state) {
         struct kl_watch_event e;
         struct kl_err err = {0};
         assert_int_equal(kl_watch_start(client, &options, &live, &err), KL_OK);
-        enum kl_rc rc = kl_watch_next(live, 2000, &e, &err);
+        enum kl_rc rc = kl_watch_next(live, PATIENCE_MS, &e, &err);
         if (rc != KL_E_CORRUPT) {
             fail_msg("%zu: %s %s", i, kl_rc_name(rc), err.msg);
         }
@@ -320,7 +321,7 @@ static void a_retryable_error_is_retried(void **state) {
     expect(live, KL_WATCH_LOST, &e);
     assert_string_equal(e.message, "CLUSTER_UNAVAILABLE: busy");
     expect(live, KL_WATCH_ACK, &e);
-    assert_int_equal(kl_watch_next(live, 5000, &e, NULL), KL_E_EXEC);
+    assert_int_equal(kl_watch_next(live, PATIENCE_MS, &e, NULL), KL_E_EXEC);
     kl_watch_free(live);
     kl_client_free(client);
     fake_stop(&server);

@@ -6,6 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "../wait.h"
 #include "client/client.h"
 #include "fake_server.h"
 
@@ -74,7 +75,7 @@ static struct fake_server tls_start(void) {
 
 /* Sends up to three queries over TLS, and stops at the first error. err->msg is empty if all succeeded. */
 static void run_queries(const char *host, int port, struct kl_err *err) {
-    struct kl_client_options options = {.timeout_ms = 5000, .cancel_fd = -1};
+    struct kl_client_options options = {.timeout_ms = PATIENCE_MS, .cancel_fd = -1};
     struct kl_reply reply = {0};
     memset(err, 0, sizeof(*err));
     assert_int_equal(kl_url_from_host(kl_slice_str(host), port, &options.url, NULL), KL_OK);

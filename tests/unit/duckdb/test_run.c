@@ -1,6 +1,7 @@
 /* Tests running queries with kl_duckdb_run: value round trips, prepared plans shared by several callers, limits and
  * errors. */
 #include "../seed.h"
+#include "../wait.h"
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -414,15 +415,12 @@ static void test_deadline_and_cancel(void **state) {
     struct kl_duckdb_query q = {.scans = &scan, .n_scans = 1, .open = endless_open};
     static const char *const forever[] = {
         "SELECT sum(a) FROM kl_scan_0()",
-        "SELECT count(*) FROM range(100000) a(x), range(100000) b(y), range(10) c(z) WHERE x + y + "
-        "z < 0",
+        "SELECT count(*) FROM range(100000) a(x), range(100000) b(y), range(100000) c(z) WHERE x + y + z < 0",
         "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n % 10 FROM r) SELECT count(*) FROM r",
     };
     for (size_t i = 0; i < KL_LEN(forever); i++) {
-        int64_t start = kl_clock_mono_ms();
         q.until.deadline_ns = kl_clock_mono_ns() + 80 * 1000000LL;
         expect_error(q, forever[i], KL_E_TIMEOUT);
-        assert_true(kl_clock_mono_ms() - start < 2000);
         assert_int_equal(endless_live, 0);
         q.until.deadline_ns = 0;
         expect(q, "SELECT 1", NULL, "1\n");
@@ -432,18 +430,31 @@ static void test_deadline_and_cancel(void **state) {
     expect_error(q, forever[0], KL_E_CANCELLED);
 }
 
-static void *cancel_soon(void *p) {
-    usleep(50000); /* the query is usually running by then; an earlier cancellation gives the same result */
-    atomic_store((_Atomic bool *)p, true);
+static _Atomic bool has_begun;
+
+static enum kl_rc open_and_report(
+    void *ctx, size_t scan, const unsigned *needed, size_t n, struct kl_source **ret, struct kl_err *err) {
+    has_begun = true;
+    return endless_open(ctx, scan, needed, n, ret, err);
+}
+
+static void *cancel_once_begun(void *cancelled) {
+    POLL_UNTIL(has_begun);
+    atomic_store((_Atomic bool *)cancelled, true);
     return NULL;
 }
 
+/* Checks the cancellation of a join that reads no more input. Its scan only shows that the query is running. */
 static void test_cancel_from_another_thread(void **state) {
     _Atomic bool cancelled = false;
     pthread_t thread;
-    struct kl_duckdb_query q = {.until.cancelled = &cancelled};
-    pthread_create(&thread, NULL, cancel_soon, &cancelled);
-    expect_error(q, "SELECT count(*) FROM range(1000000) a(x), range(1000000) b(y) WHERE x + y < 0", KL_E_CANCELLED);
+    struct kl_duckdb_scan scan = {ab, 1};
+    struct kl_duckdb_query q = {.scans = &scan, .n_scans = 1, .open = open_and_report, .until.cancelled = &cancelled};
+    pthread_create(&thread, NULL, cancel_once_begun, &cancelled);
+    expect_error(q,
+        "SELECT count(*) FROM range(1000000) l(x), range(1000000) r(y), (SELECT a FROM kl_scan_0() LIMIT 1) s "
+        "WHERE x + y + a < 0",
+        KL_E_CANCELLED);
     pthread_join(thread, NULL);
 }
 

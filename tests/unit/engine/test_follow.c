@@ -7,6 +7,7 @@
 #include <cmocka.h>
 
 #include "../base/seeded.h"
+#include "../sleep_hook.h"
 #include "../wait.h"
 #include "harness.h"
 
@@ -350,6 +351,13 @@ static void test_follower_rejects_writes(void **state) {
     check_all();
 }
 
+static _Atomic int n_retries;
+
+static void count_retry(int64_t duration_ns) {
+    n_retries++;
+    back_off();
+}
+
 static void *feed_thread(void *arg) {
     feed();
     return arg;
@@ -360,15 +368,17 @@ static void test_full_disk(void **state) {
     pthread_t thread;
     (void)state;
     run_on_leader("CREATE NAMESPACE late");
+    sleep_hook = count_retry;
     kl_fault_set("store.room:1+");
     assert_int_equal(pthread_create(&thread, NULL, feed_thread, NULL), 0);
-    for (int i = 0; i < 100; i++) {
+    for (int i = 0; i < 10; i++) {
+        WAIT_FOR(n_retries > i);
         struct kl_cat *cat = kl_catalog_try_acquire(follower.catalog);
         assert_non_null(cat);
         assert_null(kl_cat_namespace(cat, KL_S("late")));
         kl_cat_release(cat);
-        nanosleep(&(struct timespec){.tv_nsec = 1000000}, NULL);
     }
+    sleep_hook = nullptr;
     kl_fault_set(NULL);
     pthread_join(thread, NULL);
     check_all();

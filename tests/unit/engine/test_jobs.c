@@ -40,7 +40,7 @@ static enum kl_rc run_kind(struct kl_engine *e, struct kl__job *job, struct kl_e
         max_waiting = KL_MAX(n, max_waiting);
         kl__job_progress(job, 0.42);
         while (!released && !*kl__job_stop(job)) {
-            usleep(200); /* simulates one step of a long job */
+            back_off();
         }
         n_waiting--;
         return released ? KL_OK : KL_E_CANCELLED;
@@ -108,11 +108,9 @@ static const char *show(const char *id) {
     return sql(text);
 }
 
-/* Waits up to about ten seconds until system.jobs shows `row` for the job, and fails the test otherwise. */
+/* Waits until system.jobs shows `row` for the job, and fails the test otherwise. */
 static void expect(const char *id, const char *row) {
-    for (int i = 0; i < 10000 && strcmp(show(id), row) != 0; i++) {
-        usleep(1000); /* polling interval; on a timeout, the assertion below prints both strings */
-    }
+    POLL_UNTIL(strcmp(show(id), row) == 0);
     assert_string_equal(show(id), row);
 }
 

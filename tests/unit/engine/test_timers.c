@@ -29,7 +29,7 @@ static int64_t mono_ns(void *ctx) {
 static void block(struct kl_engine *e) {
     n_blocked++;
     while (!is_released) {
-        usleep(500); /* polling interval */
+        back_off();
     }
 }
 

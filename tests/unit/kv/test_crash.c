@@ -86,7 +86,7 @@ static uint32_t run_and_kill(uint32_t first) {
         last = got;
     }
     /* Wait for a random time, so that the kill does not always directly follow an acknowledgment. */
-    nanosleep(&(struct timespec){.tv_nsec = (long)below(1000000)}, NULL);
+    jitter((useconds_t)below(1000));
     kill(pid, SIGKILL);
     while (read(fds[0], &got, sizeof(got)) == sizeof(got)) {
         last = got;

@@ -1,4 +1,5 @@
 /* Tests that scrubbing removes deleted keys and values from every file of the store, including the write-ahead log. */
+#include "../sleep_hook.h"
 #include "kv/internal.h"
 #include "store_test.h"
 
@@ -121,26 +122,29 @@ static void waits_for_readers(void **state) {
     assert_int_equal(files_with_secret(), 0);
 }
 
-static void *read_slowly(void *it) {
-    usleep(500 * 1000); /* usually longer than a scrub that does not wait */
-    kl_iter_free(it);
-    return NULL;
+static struct kl_iter *reader;
+
+/* Ends the reader once the scrub waits. A pause of zero is only a check for cancellation. */
+static void end_reader(int64_t duration_ns) {
+    if (duration_ns > 0) {
+        kl_iter_free(reader);
+        reader = nullptr;
+        sleep_hook = nullptr;
+    }
 }
 
 static void waits_for_files_of_earlier_compactions(void **state) {
     write_secrets();
     assert_ok(kl_kv__flush_all(store, NULL));
     delete_secrets();
-    struct kl_iter *it = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW});
-    kl_iter_seek_first(it);
+    reader = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW});
+    kl_iter_seek_first(reader);
     kl_kv__compact(store, store->cf[KL_CF_ROW], KL_SLICE_NONE, KL_SLICE_NONE, true);
 
-    pthread_t reader;
-    assert_int_equal(pthread_create(&reader, NULL, read_slowly, it), 0);
+    sleep_hook = end_reader;
     assert_ok(kl_kv_scrub(store, &KL_S("u"), 1, NULL, NULL));
-    int n = files_with_secret();
-    pthread_join(reader, NULL);
-    assert_int_equal(n, 0);
+    assert_null(reader);
+    assert_int_equal(files_with_secret(), 0);
 }
 
 /* Checks scrubbing when a table file has keys before and after the scrubbed range, but none inside it. */

@@ -1,6 +1,7 @@
 /* Tests the store: commits, reopening, point reads, snapshots, iterators, range deletion and failures. */
 #include "store_test.h"
 #include <rocksdb/c.h>
+#include <sys/time.h>
 #include <unistd.h>
 
 static const char *store_dir;
@@ -467,13 +468,25 @@ static void test_iterator_limits_skipped_deletions(void **state) {
     kl_batch_free(b);
 }
 
+static thread_local time_t backdated_s;
+
+typeof(gettimeofday) __real_gettimeofday, __wrap_gettimeofday;
+
+/* Sets back the clock from which an iterator computes its deadline. */
+int __wrap_gettimeofday(struct timeval *ret, void *zone) {
+    int rc = __real_gettimeofday(ret, zone);
+    ret->tv_sec -= backdated_s;
+    return rc;
+}
+
 static void test_limited_iterator_stops_reading_files(void **state) {
     struct kl_err err;
     put(KL_CF_ROW, "a", "row");
     assert_ok(kl_kv_flush(store, KL_CF_ROW, &err));
+    backdated_s = 1;
     struct kl_iter *limited = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = 1000});
     struct kl_iter *unlimited = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW});
-    usleep(25000); /* wait until the limited iterator's deadline has passed */
+    backdated_s = 0;
     kl_iter_seek_first(limited);
     assert_false(kl_iter_valid(limited));
     assert_int_equal(kl_iter_end(limited, KL_OK, &err), KL_E_NEEDS_POOL);

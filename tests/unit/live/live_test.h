@@ -10,7 +10,12 @@
 #include <cmocka.h>
 
 #include "../engine/harness.h"
+#include "../wait.h"
+#include "live/internal.h"
 #include "live/live.h"
+#include "live/rerun.h"
+#include "os/pool_activity.h"
+#include "storage/writer/matcher.h"
 
 struct world {
     struct harness h;
@@ -61,18 +66,14 @@ static inline const char *run_as(const char *user, enum kl_role role, const char
 /* Runs SQL as root and returns the result text. Fails the test on error. */
 static inline const char *run(const char *sql) { return run_as("root", KL_ROLE_SYSTEM, sql); }
 
-/* Repeats a query until its result contains `part`, and returns that result. Fails the test after five seconds. */
+/* Repeats a query until its result contains `part`, and returns that result. Fails the test if it never does. */
 static inline const char *run_until(const char *sql, const char *part) {
-    for (int64_t end = kl_clock_mono_ms() + 5000;;) {
-        const char *text = run(sql);
-        if (strstr(text, part) != NULL) {
-            return text;
-        }
-        if (kl_clock_mono_ms() > end) {
-            fail_msg("%s: no %s in %s", sql, part, text);
-        }
-        usleep(500);
+    const char *text;
+    POLL_UNTIL(strstr(text = run(sql), part) != NULL);
+    if (strstr(text, part) == NULL) {
+        fail_msg("%s: no %s in %s", sql, part, text);
     }
+    return text;
 }
 
 /* ---- running a function on the event loop ---- */
@@ -94,12 +95,12 @@ static void on_loop_run(struct kl_task *t) {
     pthread_mutex_unlock(&o->lock);
 }
 
-/* Calls fn(arg) on the event loop and waits until it returns. */
-static inline void on_loop(void (*fn)(void *), void *arg) {
+/* Calls fn(arg) on a loop and waits until it returns. */
+static inline void call_on(struct kl_loop *loop, void (*fn)(void *), void *arg) {
     struct on_loop o = {.task = {.run = on_loop_run}, .fn = fn, .arg = arg};
     pthread_mutex_init(&o.lock, NULL);
     pthread_cond_init(&o.cond, NULL);
-    kl_loop_post(W.h.loop, &o.task);
+    kl_loop_post(loop, &o.task);
     pthread_mutex_lock(&o.lock);
     while (!o.done) {
         pthread_cond_wait(&o.cond, &o.lock);
@@ -108,6 +109,9 @@ static inline void on_loop(void (*fn)(void *), void *arg) {
     pthread_mutex_destroy(&o.lock);
     pthread_cond_destroy(&o.cond);
 }
+
+/* Calls fn(arg) on the event loop and waits until it returns. */
+static inline void on_loop(void (*fn)(void *), void *arg) { call_on(W.h.loop, fn, arg); }
 
 /* ---- client connections ---- */
 struct conn {
@@ -188,15 +192,15 @@ static void conn_take_(void *arg) {
         kl_live_client_sent(c->client, kl_frame_json(c->frame).len);
     }
 }
-/* Returns the next frame, or NULL if none arrives within timeout_ms. The caller releases the frame. */
-static inline struct kl_frame *take(struct conn *c, int timeout_ms) {
-    for (int64_t end = kl_clock_mono_ms() + timeout_ms;;) {
-        on_loop(conn_take_, c);
-        if (c->frame != NULL || kl_clock_mono_ms() >= end) {
-            return c->frame;
-        }
-        usleep(500);
-    }
+/* Returns the next frame, or NULL if none is queued. The caller releases the frame. */
+static inline struct kl_frame *try_take(struct conn *c) {
+    on_loop(conn_take_, c);
+    return c->frame;
+}
+/* Waits for the next frame and returns it, or NULL after PATIENCE_MS. The caller releases the frame. */
+static inline struct kl_frame *take(struct conn *c) {
+    POLL_UNTIL(try_take(c) != NULL);
+    return c->frame;
 }
 
 /* Copies `json` to `out`, replacing each _seq value (a run of 15 or more digits) with "#a", "#b" and so on, in order of
@@ -230,11 +234,11 @@ static inline void scrub(struct kl_slice json, char *out, size_t cap) {
     out[n] = '\0';
 }
 
-/* Checks that the next frame arrives within five seconds and equals `want` after scrub() has replaced its _seq
+/* Checks that the next frame equals `want` after scrub() has replaced its _seq
  * values. */
 static inline void expect(struct conn *c, const char *want) {
     char text[16384];
-    struct kl_frame *f = take(c, 5000);
+    struct kl_frame *f = take(c);
     if (f == NULL) {
         fail_msg("timed out waiting for %s", want);
     }
@@ -243,9 +247,46 @@ static inline void expect(struct conn *c, const char *want) {
     assert_string_equal(text, want);
 }
 
-/* Fails the test if a frame arrives within 20 ms. */
+static inline void add_activity_(void *ctx, const struct kl_pool_activity *pool) {
+    struct kl_pool_activity *sum = ctx;
+    static const char *const endless[] = {"disk-probe", "jobs", "store", "watchdog"};
+    for (size_t i = 0; i < KL_LEN(endless); i++) {
+        if (strcmp(pool->name, endless[i]) == 0) {
+            return;
+        }
+    }
+    sum->is_busy |= pool->is_busy;
+    sum->n_started += pool->n_started;
+}
+
+/* Adds the activity of the writers, matchers and pools to a struct kl_pool_activity. */
+static inline void survey_(void *arg) {
+    struct kl_pool_activity *sum = arg;
+    struct kl_engine *e = W.h.engine;
+    for (struct kl__writer *w = e->writers; w < e->writers + e->n_writers; w++) {
+        pthread_mutex_lock(&w->box.lock);
+        sum->is_busy |= w->box.waiting == 0 || w->box.count > 0;
+        pthread_mutex_unlock(&w->box.lock);
+        sum->is_busy |= !kl__matcher_is_idle(w);
+    }
+    kl_pools_visit(add_activity_, sum);
+}
+
+/* Returns true if the engine stays idle while the loops run the tasks that it has posted. */
+static inline bool is_settled(void) {
+    struct kl_pool_activity before = {0}, after = {0};
+    on_loop(survey_, &before);
+    for (unsigned i = 0; i < W.live->n_result_loops; i++) {
+        call_on(W.live->result_loops[i].hub->loop, survey_, &(struct kl_pool_activity){0});
+    }
+    on_loop(survey_, &after);
+    return !before.is_busy && !after.is_busy && before.n_started == after.n_started;
+}
+
+/* Fails the test if the work in progress produces a frame. */
 static inline void expect_nothing(struct conn *c) {
-    struct kl_frame *f = take(c, 20);
+    WAIT_FOR(is_settled());
+    struct kl_frame *f = try_take(c);
     if (f != NULL) {
         fail_msg("unexpected: %.*s", KL_FMT(kl_frame_json(f)));
     }
@@ -253,7 +294,7 @@ static inline void expect_nothing(struct conn *c) {
 /* Skips frames until one contains `part`. Fails the test if none does. */
 static inline void expect_with(struct conn *c, const char *part) {
     for (int i = 0; i < 1000; i++) {
-        struct kl_frame *f = take(c, 5000);
+        struct kl_frame *f = take(c);
         if (f == NULL) {
             break;
         }

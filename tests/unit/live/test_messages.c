@@ -156,7 +156,7 @@ static void batches_and_last_rows(void **state) {
 static int64_t last_seq_of(struct conn *c, const char *part) {
     int64_t seq = -1;
     for (;;) {
-        struct kl_frame *f = take(c, 5000);
+        struct kl_frame *f = take(c);
         assert_non_null(f);
         const char *at = strstr(kl_frame_json(f).ptr, "\"last_seq_id\":\"");
         bool found = strstr(kl_frame_json(f).ptr, part) != NULL;
@@ -307,10 +307,7 @@ static void limits(void **state) {
     assert_int_equal(st.clients, 2);
     conn_close(&a);
     conn_close(&b);
-    for (int i = 0; i < 500 && st.subscriptions > 0; i++) {
-        usleep(1000);
-        kl_live_stats(W.live, &st);
-    }
+    POLL_UNTIL((kl_live_stats(W.live, &st), st.subscriptions == 0 && st.clients == 0));
     assert_int_equal(st.subscriptions, 0);
     assert_int_equal(st.clients, 0);
 }
@@ -343,7 +340,7 @@ static void subscription_ends(void **state) {
     run("ALTER TABLE app.gone DROP COLUMN x");
     for (int got = 0; got != 111;) {
         /* in any order, expect an error for subscription `x`, and a resync with rows for `star` */
-        struct kl_frame *f = take(&c, 5000);
+        struct kl_frame *f = take(&c);
         assert_non_null(f);
         const char *text = kl_frame_json(f).ptr;
         if (strstr(text, "SCHEMA_CHANGED") != NULL) {
@@ -448,7 +445,7 @@ static void gzip(void **state) {
     subscribe(&c, "z", "SELECT * FROM app.t", false, -1, -1, -1);
     expect_with(&c, "\"ready\"");
     run_as("quy", U, sql);
-    struct kl_frame *f = take(&c, 5000);
+    struct kl_frame *f = take(&c);
     struct kl_slice z = kl_frame_gzip(f), json = kl_frame_json(f);
     struct kl_buf back;
     assert_true(z.len > 0 && z.len < json.len && kl_frame_gzip(f).ptr == z.ptr);
@@ -458,9 +455,9 @@ static void gzip(void **state) {
     kl_buf_deinit(&back);
     kl_frame_unref(f);
     run_as("quy", U, "DELETE FROM app.t WHERE TRUE");
-    kl_frame_unref(take(&c, 5000));
+    kl_frame_unref(take(&c));
     run_as("quy", U, "INSERT INTO app.t VALUES (1, 'short', 2)");
-    f = take(&c, 5000);
+    f = take(&c);
     assert_int_equal(kl_frame_gzip(f).len, 0);
     kl_frame_unref(f);
     conn_close(&c);

@@ -224,7 +224,7 @@ static void on_message(struct peer *p, const char *json) {
 
 static bool drain(struct peer *p, unsigned limit) {
     for (unsigned i = 0; i < limit; i++) {
-        struct kl_frame *f = take(&p->c, 0);
+        struct kl_frame *f = try_take(&p->c);
         if (f == NULL) {
             return i > 0;
         }

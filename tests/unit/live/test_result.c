@@ -481,13 +481,7 @@ static void copies_stay_equal(void **state) {
     assert_true(n_messages > 20000);
 }
 
-/* ---- performance ---- */
-
-static int64_t cpu_ns(void) {
-    struct timespec t;
-    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &t);
-    return (int64_t)t.tv_sec * 1000000000 + t.tv_nsec;
-}
+/* ---- large results ---- */
 
 #define BIG 10000
 static struct table big;
@@ -528,41 +522,64 @@ static void change_all(void) {
     at++;
 }
 
-/* Measures the diff of a 10,000-row result for several kinds of change, with and without a row key. */
-static void cost(void **state) {
+static const struct {
+    const char *what;
+    void (*change)(void);
+    size_t expected_changes;
+} big_cases[] = {{"nothing", NULL, 0}, {"one row", change_one, 1}, {"both ends", change_both_ends, 2},
+    {"the order", reverse_rows, 0}, {"every row", change_all, BIG}};
+
+static struct kl_live__result *new_big_result(bool has_key) {
     static const uint16_t key[] = {0};
-    static const struct {
-        const char *what;
-        void (*change)(void);
-        size_t expected_changes;
-    } cases[] = {{"nothing", NULL, 0}, {"one row", change_one, 1}, {"both ends", change_both_ends, 2},
-        {"the order", reverse_rows, 0}, {"every row", change_all, BIG}};
-    (void)state;
+    struct kl_live__result *r = new_result(has_key ? key : NULL, has_key, BYTES);
     fill_big();
-    for (size_t k = 0; k < 2; k++) {
-        struct kl_live__result *r = new_result(k ? NULL : key, k ? 0 : 1, BYTES);
-        store_run(r, &big);
-        kl_live__result_adopt(r);
-        for (size_t i = 0; i < KL_LEN(cases); i++) {
+    store_run(r, &big);
+    kl_live__result_adopt(r);
+    return r;
+}
+
+static void expect_changes(struct kl_live__result *r, size_t expected) {
+    size_t n_changes = 0;
+    assert_int_equal(kl_live__result_diff(r, ignore, &n_changes, NULL), KL_OK);
+    assert_int_equal(n_changes, expected);
+}
+
+/* Checks the diff of a 10,000-row result for several kinds of change, with and without a row key. */
+static void large_results(void **state) {
+    for (int has_key = 0; has_key < 2; has_key++) {
+        struct kl_live__result *r = new_big_result(has_key);
+        for (size_t i = 0; i < KL_LEN(big_cases); i++) {
+            if (big_cases[i].change) {
+                big_cases[i].change();
+            }
+            store_run(r, &big);
+            expect_changes(r, big_cases[i].expected_changes);
+        }
+        kl_live__result_free(r);
+    }
+}
+
+/* Measures those diffs. Comparing must not be much slower than storing, which would indicate quadratic behavior. */
+static void test_long_cost(void **state) {
+    for (int has_key = 0; has_key < 2; has_key++) {
+        struct kl_live__result *r = new_big_result(has_key);
+        for (size_t i = 0; i < KL_LEN(big_cases); i++) {
             int64_t best = INT64_MAX, best_take = INT64_MAX;
             for (int repeat = 0; repeat < 15; repeat++) {
-                struct kl_err err;
-                size_t n_changes = 0;
-                if (cases[i].change) {
-                    cases[i].change();
+                if (big_cases[i].change) {
+                    big_cases[i].change();
                 }
-                int64_t start = cpu_ns();
+                int64_t start = kl_clock_cpu_ns();
                 store_run(r, &big);
-                int64_t taken = cpu_ns();
-                assert_int_equal(kl_live__result_diff(r, ignore, &n_changes, &err), KL_OK);
-                best = KL_MIN(best, cpu_ns() - taken);
+                int64_t taken = kl_clock_cpu_ns();
+                expect_changes(r, big_cases[i].expected_changes);
+                best = KL_MIN(best, kl_clock_cpu_ns() - taken);
                 best_take = KL_MIN(best_take, taken - start);
-                assert_int_equal(n_changes, cases[i].expected_changes);
             }
-            /* Comparing must not be much slower than storing, which would indicate quadratic behavior. */
             assert_true(best < 50 * best_take);
             print_message("%s, %s changes: %lld us to compare %d rows, %lld us to store them\n",
-                k ? "no key" : "row key", cases[i].what, (long long)best / 1000, BIG, (long long)best_take / 1000);
+                has_key ? "row key" : "no key", big_cases[i].what, (long long)best / 1000, BIG,
+                (long long)best_take / 1000);
         }
         print_message("%zu bytes\n", kl_live__result_bytes(r));
         kl_live__result_free(r);
@@ -650,7 +667,8 @@ int main(void) {
         cmocka_unit_test(crowded_positions),
         cmocka_unit_test(failed_diff_adopts_run),
         cmocka_unit_test(copies_stay_equal),
-        cmocka_unit_test(cost),
+        cmocka_unit_test(large_results),
+        cmocka_unit_test(test_long_cost),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -5,6 +5,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "../wait.h"
 #include "net/core/internal.h"
 
 #include <arpa/inet.h>
@@ -27,11 +28,11 @@ static struct kl_net__loop loop;
 
 static void run_loop_once(void) {
     uv_run(loop.uv, UV_RUN_NOWAIT);
-    usleep(100); /* polling interval of UNTIL(), which runs the loop repeatedly */
+    back_off();
 }
 #define UNTIL(condition)                                                                                               \
     for (int turns_ = 0; !(condition); turns_++) {                                                                     \
-        assert_true(turns_ < 50000);                                                                                   \
+        assert_true(turns_ < MAX_POLLS);                                                                               \
         run_loop_once();                                                                                               \
     }
 
@@ -77,7 +78,7 @@ static int connected(int *peer) {
     getsockname(listener, (struct sockaddr *)&sa, &len);
     *peer = socket(AF_INET, SOCK_STREAM, 0);
     assert_int_equal(connect(*peer, (struct sockaddr *)&sa, sizeof sa), 0);
-    struct timeval timeout = {.tv_sec = 10};
+    struct timeval timeout = {.tv_sec = PATIENCE_MS / 1000};
     setsockopt(*peer, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout);
     int fd = accept4(listener, NULL, NULL, SOCK_NONBLOCK);
     close(listener);

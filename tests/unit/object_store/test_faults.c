@@ -7,6 +7,8 @@
 #include <cmocka.h>
 
 #include "../listener.h"
+#include "../sleep_hook.h"
+#include "../wait.h"
 #include "object_store/object_store.h"
 #include "os/os.h"
 
@@ -22,7 +24,7 @@
 
 struct response {
     const char *text;
-    int64_t silent_ms; /* time to keep the connection open and silent after sending the text */
+    bool stalls; /* after the text, the connection stays open and silent until the client closes it */
 };
 
 static struct {
@@ -40,13 +42,6 @@ static struct kl_object_store *store;
 static struct kl_err err;
 
 /* ---- the fake server ---- */
-
-static void sleep_ms(int64_t ms) {
-    for (; ms > 0 && !atomic_load(&server.stop); ms -= 10) {
-        /* sleep in short steps, to stop early when the test ends */
-        nanosleep(&(struct timespec){.tv_nsec = 10000000}, NULL);
-    }
-}
 
 /* Reads a whole request, so that closing the socket does not reset the connection, and copies its first line to `line`.
  * Returns false if the connection closes early. */
@@ -84,7 +79,8 @@ static void *serve(void *ctx) {
             const struct response *a = &server.responses[KL_MIN(i, server.n_responses - 1)];
             atomic_store(&server.n_requests, i + 1);
             assert_int_equal(send(fd, a->text, strlen(a->text), MSG_NOSIGNAL), strlen(a->text));
-            sleep_ms(a->silent_ms);
+            for (char byte; a->stalls && read(fd, &byte, 1) > 0;) {
+            }
         }
         close(fd);
     }
@@ -100,10 +96,32 @@ static struct kl_object_store_config config(void) {
         .endpoint = endpoint,
         .key_id = "id",
         .key = SECRET,
-        .stall_timeout_ms = 300,
+        .stall_timeout_ms = PATIENCE_MS,
         .part_bytes = 1000,
         .attempts = 3};
 }
+
+/* ---- the client's pauses ---- */
+
+static _Atomic int64_t paused_ns;
+static atomic_bool has_paused;
+
+static int64_t read_paused_ns(void *ctx) { return 1 + paused_ns; }
+
+static void skip_pause(int64_t duration_ns) {
+    paused_ns += duration_ns;
+    has_paused = true;
+}
+
+/* Stops the monotonic clock, which then advances only by the pauses of the client. Those return immediately. */
+static void skip_pauses(void) {
+    paused_ns = 0;
+    has_paused = false;
+    kl_clock_set_ops(&(struct kl_clock_ops){.mono_ns = read_paused_ns});
+    sleep_hook = skip_pause;
+}
+
+/* ---- the fixture ---- */
 
 static int start(void **state) {
     memset(&server, 0, sizeof server);
@@ -121,6 +139,8 @@ static int stop(void **state) {
     }
     close(server.fd);
     kl_object_store_close(store);
+    sleep_hook = nullptr;
+    kl_clock_set_ops(nullptr);
     return kl_dir_remove(DIR_PATH) != KL_OK;
 }
 
@@ -158,9 +178,9 @@ static void honors_retry_after(void **state) {
     RESPONSES(REPLY("HTTP/1.1 429 Too Many\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: "
                     "close\r\n\r\n"),
         REPLY(EMPTY_OK));
-    int64_t start_ms = kl_clock_mono_ms();
+    skip_pauses();
     assert_int_equal(kl_object_store_put(store, "a", KL_S("x"), NULL, &err), KL_OK);
-    assert_true(kl_clock_mono_ms() - start_ms >= 1000);
+    assert_true(paused_ns >= 1'000'000'000);
 }
 
 /* Checks that a truncated response is retried, and that its partial data remains in neither the buffer nor the file. */
@@ -179,7 +199,12 @@ static void retries_a_truncated_response(void **state) {
 }
 
 static void retries_a_stalled_response(void **state) {
-    RESPONSES({"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhe", 450}, REPLY(HELLO));
+    RESPONSES({"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhe", true}, REPLY(HELLO));
+    struct kl_object_store_config c = config();
+    c.stall_timeout_ms = 300;
+    c.attempts = 20; /* on a busy machine, the later attempts can time out too */
+    kl_object_store_close(store);
+    assert_int_equal(kl_object_store_open(&c, &store, &err), KL_OK);
     struct kl_buf got;
     assert_int_equal(get(&got, NULL), KL_OK);
     assert_true(kl_slice_eq_str(kl_buf_view(&got), "hello"));
@@ -266,38 +291,25 @@ static void rejects_an_invalid_listing(void **state) {
 /* ---- deadlines and cancellation ---- */
 
 static void stops_at_the_deadline(void **state) {
-    RESPONSES({"", 5000});
+    RESPONSES({"", true});
     struct kl_object_store_config c = config();
     struct kl_object_store *patient;
-    c.stall_timeout_ms = 60000;
+    c.stall_timeout_ms = 3'600'000;
     assert_int_equal(kl_object_store_open(&c, &patient, &err), KL_OK);
-    int64_t start_ns = kl_clock_mono_ns();
-    const struct kl_deadline until = {.deadline_ns = start_ns + 300000000};
+    const struct kl_deadline until = {.deadline_ns = kl_clock_mono_ns() + 300000000};
     assert_int_equal(kl_object_store_put(patient, "a", KL_S("x"), &until, &err), KL_E_TIMEOUT);
-    assert_true(kl_clock_mono_ns() - start_ns < 3000000000);
     kl_object_store_close(patient);
 }
 
-static void *cancel(void *flag) {
-    while (atomic_load(&server.n_requests) == 0) {
-        sleep_ms(10);
-    }
-    atomic_store((atomic_bool *)flag, true);
-    return NULL;
-}
-
+/* Checks a cancellation during the first step of a wait for 20 seconds. */
 static void stops_when_canceled(void **state) {
     RESPONSES(REPLY("HTTP/1.1 429 Too Many\r\nRetry-After: 20\r\nContent-Length: 0\r\nConnection: "
                     "close\r\n\r\n"));
-    atomic_bool flag = false;
-    pthread_t thread;
-    const struct kl_deadline until = {.cancelled = &flag};
-    int64_t start_ms = kl_clock_mono_ms();
-    assert_int_equal(pthread_create(&thread, NULL, cancel, &flag), 0);
+    const struct kl_deadline until = {.cancelled = &has_paused};
+    skip_pauses();
     assert_int_equal(kl_object_store_put(store, "a", KL_S("x"), &until, &err), KL_E_CANCELLED);
-    assert_true(kl_clock_mono_ms() - start_ms < 10000);
+    assert_true(paused_ns < 1'000'000'000);
     assert_non_null(strstr(err.msg, "429"));
-    pthread_join(thread, NULL);
 }
 
 /* ---- multipart uploads ---- */

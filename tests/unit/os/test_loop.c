@@ -6,6 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "../wait.h"
 #include "os/os.h"
 
 #include <sched.h>
@@ -228,10 +229,23 @@ static void shutdown_right_after_the_last_completion(void **state) {
 static thread_local bool slow_poster;
 static _Atomic bool poster_waits, poster_left;
 
+/* Set on the thread that frees the loop, which yields while it waits for posting threads. */
+static thread_local bool is_freeing;
+static _Atomic bool may_wake;
+
+typeof(sched_yield) __real_sched_yield, __wrap_sched_yield;
+
+int __wrap_sched_yield(void) {
+    if (is_freeing) {
+        may_wake = true;
+    }
+    return __real_sched_yield();
+}
+
 int eventfd_write(int fd, eventfd_t n) {
     if (slow_poster) {
         atomic_store(&poster_waits, true);
-        usleep(50000); /* long enough for the loop to be freed first, if freeing it did not wait for this thread */
+        POLL_UNTIL(may_wake);
     }
     ssize_t written = write(fd, &n, sizeof(n));
     if (slow_poster) {
@@ -262,7 +276,9 @@ static void free_waits_for_a_late_poster(void **state) {
     while (!atomic_load(&poster_waits)) {
         sched_yield();
     }
+    is_freeing = true;
     kl_loop_free(l);
+    is_freeing = false;
     assert_true(atomic_load(&task_ran));
     assert_true(atomic_load(&poster_left));
     pthread_join(poster, NULL);

@@ -5,7 +5,9 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "../wait.h"
 #include "os/os.h"
+#include "virtual_time.h"
 
 #include <sched.h>
 #include <unistd.h>
@@ -96,17 +98,23 @@ static void closing(void **state) {
 static void waiting_times_out(void **state) {
     struct kl_mailbox m;
     kl_mailbox_init(&m, 10);
-    int64_t start = kl_clock_mono_ms();
     assert_null(kl_mailbox_wait(&m, 1, 0));
+    assert_int_equal(virtual_time.waited_ns, 0);
     assert_null(kl_mailbox_wait(&m, 1, 50));
-    int64_t waited = kl_clock_mono_ms() - start;
-    assert_in_range(waited, 49, 5000);
+    assert_int_equal(virtual_time.waited_ns, 50'000'000);
     kl_mailbox_deinit(&m);
 }
 
 static void *wait_forever(void *arg) { return kl_mailbox_wait(arg, 1, -1); }
 
 static void *wait_for_very_long(void *arg) { return kl_mailbox_wait(arg, 1, INT64_MAX); }
+
+static size_t count_waiting(struct kl_mailbox *m) {
+    pthread_mutex_lock(&m->lock);
+    size_t n = m->waiting;
+    pthread_mutex_unlock(&m->lock);
+    return n;
+}
 
 /* Checks that three waiting threads all return when two tasks are posted and the mailbox is closed. */
 static void waiters_wake_up(void **state) {
@@ -119,7 +127,7 @@ static void waiters_wake_up(void **state) {
         assert_int_equal(pthread_create(&threads[1], NULL, wait_for_very_long, &m), 0);
         assert_int_equal(pthread_create(&threads[2], NULL, wait_forever, &m), 0);
         if (round % 2) {
-            usleep(200); /* in half of the rounds, give the threads time to start waiting */
+            WAIT_FOR(count_waiting(&m) == KL_LEN(threads));
         }
         if (round % 4 < 2) {
             t[0].next = &t[1];
@@ -204,7 +212,7 @@ int main(void) {
         cmocka_unit_test(order_and_capacity),
         cmocka_unit_test(wake_only_when_it_was_empty),
         cmocka_unit_test(closing),
-        cmocka_unit_test(waiting_times_out),
+        cmocka_unit_test_setup_teardown(waiting_times_out, virtual_time_start, virtual_time_stop),
         cmocka_unit_test(waiters_wake_up),
         cmocka_unit_test(each_producer_stays_in_order),
     };

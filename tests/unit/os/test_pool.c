@@ -290,7 +290,7 @@ static void wait_for_silent_service(struct kl_task *t) {
             atomic_fetch_add(&n_failed, 1);
             return;
         }
-        usleep(1000); /* polling interval */
+        back_off();
     }
     atomic_fetch_add(&n_stalled, 1);
 }
@@ -306,9 +306,7 @@ static void stalled_tasks_leave_the_share(void **state) {
                 (struct kl_fair_task){.task.run = i < 5 ? wait_for_silent_service : only_count, .owner = owner};
             assert_int_equal(kl_pool_post_fair(p, &tasks[owner][i]), KL_OK);
         }
-        while (atomic_load(&ran) <= owner) {
-            usleep(1000); /* polling interval */
-        }
+        WAIT_FOR(atomic_load(&ran) > owner);
         assert_int_equal(n_failed, owner < 2 ? 3 * (owner + 1) : 5 * owner + 1);
     }
     atomic_store(&gate_open, true);
@@ -380,50 +378,73 @@ static void threads_that_cannot_be_started(void **state) {
 
 /* ---- threads that are slow to exit ---- */
 
+static _Atomic bool monitor_sleeps;
+static _Atomic int n_lowered;
+
+typeof(pthread_cond_wait) __real_pthread_cond_wait, __wrap_pthread_cond_wait;
+typeof(setpriority) __real_setpriority, __wrap_setpriority;
+
+/* Records whether the monitor of the pool "exits", which is the thread of that name, waits without a timeout. */
+int __wrap_pthread_cond_wait(pthread_cond_t *cond, pthread_mutex_t *lock) {
+    char name[16];
+    if (pthread_getname_np(pthread_self(), name, sizeof name) != 0 || strcmp(name, "exits") != 0) {
+        return __real_pthread_cond_wait(cond, lock);
+    }
+    monitor_sleeps = true;
+    int rc = __real_pthread_cond_wait(cond, lock);
+    monitor_sleeps = false;
+    return rc;
+}
+
+int __wrap_setpriority(__priority_which_t which, id_t who, int priority) {
+    n_lowered += who != 0 && who != (id_t)gettid(); /* a thread's own calls do not count */
+    return __real_setpriority(which, who, priority);
+}
+
+static void *count_init(unsigned index, void *ctx) {
+    atomic_fetch_add(&inits, 1);
+    return NULL;
+}
+
 static void exit_when_gate_opens(void *state) {
     atomic_fetch_add(&deinits, 1);
     WAIT_FOR(atomic_load(&gate_open));
 }
 
-static void exit_slowly(void *state) {
-    usleep(400000); /* longer than the monitor thread stays awake when the pool is idle */
-    atomic_fetch_add(&deinits, 1);
-}
-
-static void run_long(struct kl_task *t) {
-    for (clock_t from = clock(); clock() - from < CLOCKS_PER_SEC / 4;) {
+static void run_until_lowered(struct kl_task *t) {
+    while (n_lowered == 0) {
     }
     atomic_fetch_add(&ran, 1);
 }
 
-static bool wait_for_count(const _Atomic int *counter, int to) {
-    for (int i = 0; i < 5000 && atomic_load(counter) < to; i++) {
-        usleep(1000); /* polling interval */
-    }
-    return atomic_load(counter) >= to;
-}
-
-/* Checks that a task runs if it is posted during or after the slow exit of the pool's only thread, which exits because
- * it ran a long task. */
-static void check_post_after_slow_exit(void (*end)(void *state), useconds_t delay_us) {
-    struct kl_pool *p = kl_pool_new(
-        &(struct kl_pool_options){.name = "p", .threads = 1, .spare = 2, .capacity = 10, .thread_deinit = end});
-    struct kl_task tasks[2] = {{.run = run_long}, {.run = only_count}};
+/* Checks that a task runs if it is posted during or after the exit of the pool's only thread. That thread exits because
+ * it ran a long task, and takes so long that the monitor goes to sleep. */
+static void check_post_after_slow_exit(bool has_exited) {
+    struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "exits",
+        .threads = 1,
+        .spare = 2,
+        .capacity = 10,
+        .thread_init = count_init,
+        .thread_deinit = exit_when_gate_opens});
+    struct kl_task tasks[2] = {{.run = run_until_lowered}, {.run = only_count}};
+    n_lowered = 0;
     assert_int_equal(kl_pool_post(p, &tasks[0]), KL_OK);
-    assert_true(wait_for_count(&deinits, 1));
-    usleep(delay_us);
+    WAIT_FOR(deinits == 1 && monitor_sleeps);
+    if (has_exited) {
+        int n_started = inits;
+        gate_open = true;
+        WAIT_FOR(inits > n_started); /* the monitor has replaced the thread */
+    }
+
     assert_int_equal(kl_pool_post(p, &tasks[1]), KL_OK);
-    bool both = wait_for_count(&ran, 2);
-    atomic_store(&gate_open, true);
+    WAIT_FOR(ran == 2);
+    gate_open = true;
     kl_pool_free(p);
-    assert_true(both);
 }
 
-static void task_posted_while_last_thread_exits(void **state) {
-    check_post_after_slow_exit(exit_when_gate_opens, 400000);
-}
+static void task_posted_while_last_thread_exits(void **state) { check_post_after_slow_exit(false); }
 
-static void task_posted_after_slow_exit(void **state) { check_post_after_slow_exit(exit_slowly, 20000); }
+static void task_posted_after_slow_exit(void **state) { check_post_after_slow_exit(true); }
 
 int main(void) {
     const struct CMUnitTest tests[] = {

@@ -256,7 +256,7 @@ static void write_some(unsigned n) {
         while ((rc = write_at(leader(), next_number, 100)) != KL_OK) {
             assert_true(rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN);
             unknown += rc == KL_E_COMMIT_UNKNOWN;
-            usleep(1000); /* back off, as the real engine runs no command until it is notified of its new role */
+            back_off(); /* the real engine runs no command until it is notified of its new role */
         }
         next_number++;
     }

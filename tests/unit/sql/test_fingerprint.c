@@ -244,24 +244,17 @@ static void as_text(void **state) {
     assert_string_equal(text, "SELECT \"a`b\", /* ( */ CURRENT_USER     , t.current_user() -- ` \n, '`'");
 }
 
-/* Checks that 1,000 rows collapse into one fingerprint, and prints the time that this takes. */
-static void speed(void **state) {
+/* Checks that 1,000 rows collapse into one fingerprint. */
+static void many_rows(void **state) {
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "INSERT INTO chat.messages (id, role, content) VALUES ");
     for (int i = 0; i < 1000; i++) {
         kl_buf_printf(&sql, "%s(%d, 'user', 'message number %d')", i ? ", " : "", i, i);
     }
     struct kl_fingerprint_input in = {.stmt = kl_buf_view(&sql), .prefix = KL_S("x"), .arena = &arena};
-    int64_t best = INT64_MAX;
-    for (int i = 0; i < 20; i++) {
-        kl_arena_reset(&arena);
-        int64_t t0 = kl_clock_mono_ns();
-        assert_int_equal(kl_sql__fingerprint(&in, &fingerprint, &err), KL_OK);
-        best = KL_MIN(best, kl_clock_mono_ns() - t0);
-        assert_int_equal(fingerprint.n_rows, 1000);
-        assert_int_equal(fingerprint.n_vals, 3000);
-    }
-    print_message("1,000 rows scan in %.0f us\n", (double)best / 1000);
+    assert_int_equal(kl_sql__fingerprint(&in, &fingerprint, &err), KL_OK);
+    assert_int_equal(fingerprint.n_rows, 1000);
+    assert_int_equal(fingerprint.n_vals, 3000);
     kl_buf_deinit(&sql);
 }
 
@@ -328,7 +321,7 @@ static int teardown(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(values), cmocka_unit_test(preserved_literals),
-        cmocka_unit_test(rows), cmocka_unit_test(user_params), cmocka_unit_test(as_text), cmocka_unit_test(speed),
+        cmocka_unit_test(rows), cmocka_unit_test(user_params), cmocka_unit_test(as_text), cmocka_unit_test(many_rows),
         cmocka_unit_test(cached)};
     return cmocka_run_group_tests(tests, setup, teardown);
 }

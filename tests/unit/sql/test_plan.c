@@ -313,7 +313,7 @@ static void fingerprinting_preserves_results(void **state) {
 }
 
 /* Prints the time that binding takes on a cache hit. The time is informational and is not asserted. */
-static void hit_cost(void **state) {
+static void test_long_hit_cost(void **state) {
     static const char *const statements[] = {"SELECT id, a, n FROM app.t WHERE id = 12345",
         "INSERT INTO app.t (id, a, n) VALUES (1, 'hello world', 2)",
         "UPDATE app.t SET a = 'x', n = n + 1 WHERE id = 7"};
@@ -344,7 +344,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(eviction, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(lifetime, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(fingerprinting_preserves_results, db_setup, db_teardown),
-        cmocka_unit_test_setup_teardown(hit_cost, db_setup, db_teardown),
+        cmocka_unit_test_setup_teardown(test_long_hit_cost, db_setup, db_teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,6 +1,7 @@
 /* Tests topics from table changes to consumers, on a real store: which rows become messages, their order, and what
  * survives a restart, a failed commit or a dropped table. */
 #include "../catalog/helper.h"
+#include "base/self_check.h"
 #include "topic_log/erasure.h"
 #include "topic_log/export.h"
 #include "topic_log/internal.h"
@@ -651,11 +652,13 @@ static void reading_without_a_group_merges_partitions_by_time(void **state) {
     (void)state;
     make_ns("app");
     create_topic("events", 2);
+    static _Atomic int64_t skipped_ns;
+    kl_skipped_ns = &skipped_ns;
     for (int i = 0; i < 3; i++) {
         publish("events", "a", "x");
-        usleep(2000); /* gives the next message a later timestamp */
+        skipped_ns += 2'000'000; /* gives the next message a later timestamp */
         publish("events", "d", "y");
-        usleep(2000); /* gives the next message a later timestamp */
+        skipped_ns += 2'000'000; /* gives the next message a later timestamp */
     }
     struct kl_topic *t = get_topic("events");
     struct kl_topic_position at[2];
