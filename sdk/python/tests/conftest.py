@@ -14,13 +14,14 @@ from kalamdb import AsyncKalam, Kalam
 
 SERVER = os.environ["KALAMDB_URL"]
 DEAD_SERVER = "http://127.0.0.1:1"
+PATIENCE_SECONDS = int(os.environ["KL_IT_PATIENCE_MS"]) // 1000  # only ends a test that has failed
 
 
 async def eventually(condition: Callable[[], object]) -> None:
-    for _ in range(3000):
+    for _ in range(100 * PATIENCE_SECONDS):
         if condition():
             return
-        await asyncio.sleep(0.01)
+        await asyncio.sleep(0.01)  # timing: a condition in another process must be polled
     pytest.fail("the condition did not become true")
 
 
@@ -97,14 +98,14 @@ async def proxy() -> AsyncIterator[Proxy]:
 
 @pytest.fixture(scope="session")
 def admin() -> Iterator[Kalam]:
-    with Kalam(user="carol") as client:
+    with Kalam(user="carol", timeout=PATIENCE_SECONDS) as client:
         yield client
 
 
 @pytest.fixture
 async def db() -> AsyncIterator[AsyncKalam]:
     """A client of the service account."""
-    async with AsyncKalam() as client:
+    async with AsyncKalam(timeout=PATIENCE_SECONDS) as client:
         yield client
 
 

@@ -1,18 +1,18 @@
 """Errors, logins, failover, transactions, tracing and FastAPI."""
 
+import asyncio
 import inspect
 import json
 import os
 import pickle
 import subprocess
 import sys
-import time
 from typing import Any
 
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
-from conftest import DEAD_SERVER, Proxy
+from conftest import DEAD_SERVER, PATIENCE_SECONDS, Proxy, eventually
 from fastapi import FastAPI, HTTPException, Request
 from fastapi.security import HTTPAuthorizationCredentials
 from opentelemetry import trace as telemetry
@@ -96,7 +96,7 @@ def test_fork(admin: Kalam) -> None:
 FORKING_PROGRAM = """
 import asyncio, os, sys
 from kalamdb import Kalam
-with Kalam(timeout=20) as db, db.watch(f"SELECT id FROM {sys.argv[1]}") as live:
+with Kalam(timeout=3600) as db, db.watch(f"SELECT id FROM {sys.argv[1]}") as live:
     assert next(live) == []
     with db.transaction() as transaction:
         transaction.insert(sys.argv[1], id=1)
@@ -109,12 +109,12 @@ with Kalam(timeout=20) as db, db.watch(f"SELECT id FROM {sys.argv[1]}") as live:
 
 
 def test_the_exit_of_a_child_does_not_affect_its_parent(table: str) -> None:
-    subprocess.run([sys.executable, "-c", FORKING_PROGRAM, table], check=True, timeout=60)
+    subprocess.run([sys.executable, "-c", FORKING_PROGRAM, table], check=True, timeout=PATIENCE_SECONDS)
 
 
 def test_gevent_sees_no_event_loop(table: str) -> None:
     program = "from gevent import monkey; monkey.patch_all()" + FORKING_PROGRAM
-    subprocess.run([sys.executable, "-c", program, table], check=True, timeout=60)
+    subprocess.run([sys.executable, "-c", program, table], check=True, timeout=PATIENCE_SECONDS)
 
 
 async def test_generated_sql_ignores_the_order_of_arguments(proxy: Proxy, table: str, admin: Kalam) -> None:
@@ -200,10 +200,7 @@ def test_a_write_succeeds_if_its_response_was_erased(admin: Kalam, table: str) -
     admin.execute(f"CREATE USER '{user}'")
     send("ann")
     admin.execute(f"DROP USER '{user}' IMMEDIATELY")
-    deadline = time.monotonic() + 60
-    while admin.first("SELECT 1 FROM system.erasures WHERE done_at IS NULL"):
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    asyncio.run(eventually(lambda: not admin.first("SELECT 1 FROM system.erasures WHERE done_at IS NULL")))
     send("ann")
     with pytest.raises(KalamError, match="IDEMPOTENCY_KEY_REUSED"):
         send("ben")

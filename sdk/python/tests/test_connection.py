@@ -13,7 +13,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
-from conftest import Proxy
+from conftest import Proxy, eventually
 
 from kalamdb import AsyncKalam, Kalam, KalamError, _connection, _http, _sync
 from kalamdb._connection import Parser, Pool
@@ -77,21 +77,32 @@ def test_a_prompt_statement_stays_in_the_calling_thread(admin: Kalam, monkeypatc
     assert caught.value.request_id
 
 
-def test_threads_receive_their_own_responses_whether_prompt_late_or_long(admin: Kalam) -> None:
+def test_threads_receive_their_own_responses_whether_prompt_late_or_long(
+    admin: Kalam, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    thread, poll = threading.local(), _connection.Connection.poll_blocking
+    monkeypatch.setattr(_connection.Connection, "poll_blocking", lambda *args: None if thread.is_late else poll(*args))
+
     def read(n: int) -> None:
-        delay, length = 0.15 * (n % 50 == 0), 300_000 * (n % 7 == 0)
-        assert admin.value("SELECT $1::int || repeat('x', $2), pg_sleep($3)", n, length, delay) == f"{n}{'x' * length}"
+        thread.is_late, length = n % 50 == 0, 300_000 * (n % 7 == 0)
+        assert admin.value("SELECT $1::int || repeat('x', $2)", n, length) == f"{n}{'x' * length}"
 
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(read, range(200)))
 
 
-async def test_a_canceled_statement_does_not_answer_the_next(db: AsyncKalam) -> None:
-    for seconds in (0.02, 0.15):
-        await db.value("SELECT 0")
-        with pytest.raises(asyncio.TimeoutError):
-            await asyncio.wait_for(db.value("SELECT 1, pg_sleep(5)"), seconds)
-        assert await db.value("SELECT 2") == 2
+@pytest.mark.parametrize("prompt_seconds", [3600, 0.001], ids=["polled", "supervised"])
+async def test_a_canceled_statement_does_not_answer_the_next(
+    db: AsyncKalam, admin: Kalam, table: str, prompt_seconds: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_http, "_PROMPT_SECONDS", prompt_seconds)
+    await db.value("SELECT 0")
+    statement = asyncio.create_task(db.value(f"SELECT count(*), pg_sleep(1000) FROM {table}"))
+    await eventually(lambda: table in str(admin.sql("SELECT * FROM system.queries")))
+    statement.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await statement
+    assert await db.value("SELECT 2") == 2
 
 
 async def test_a_write_avoids_a_connection_that_the_server_has_closed(proxy: Proxy, table: str) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
-from conftest import DEAD_SERVER, Proxy
+from conftest import DEAD_SERVER, PATIENCE_SECONDS, Proxy
 
 from kalamdb import AsyncKalam, AsyncWatch, Kalam, KalamError, Row
 
@@ -21,7 +21,7 @@ def comparable(rows: list[Row]) -> str:
 
 
 async def reach(live: AsyncWatch, expected: list[Row]) -> None:
-    while (found := comparable(await asyncio.wait_for(anext(live), 30))) != comparable(expected):
+    while (found := comparable(await asyncio.wait_for(anext(live), PATIENCE_SECONDS))) != comparable(expected):
         print(f"waiting for {expected}, found {found}")
 
 

@@ -1,14 +1,14 @@
 """Durable streams."""
 
 import asyncio
-import time
+from types import SimpleNamespace
 
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from conftest import Proxy, crash_server, eventually
 
-from kalamdb import AsyncKalam, Kalam, KalamError
+from kalamdb import AsyncKalam, Kalam, KalamError, _streams
 
 pytestmark = pytest.mark.anyio
 
@@ -86,14 +86,27 @@ async def test_an_empty_stream_yields_its_final_text(db: AsyncKalam) -> None:
     assert [text async for text in db.read_stream("answers/empty")] == [""]
 
 
-async def test_appends_are_paced(proxy: Proxy) -> None:
+async def test_appends_are_paced(proxy: Proxy, monkeypatch: pytest.MonkeyPatch) -> None:
+    pauses: list[float] = []
+    has_passed = asyncio.Event()
+
+    async def pause(seconds: float) -> None:
+        if seconds > 0:
+            pauses.append(seconds)
+            await has_passed.wait()
+
+    monkeypatch.setattr(_streams, "time", SimpleNamespace(monotonic=lambda: 0.0))
+    monkeypatch.setattr(_streams, "asyncio", SimpleNamespace(**{**vars(asyncio), "sleep": pause}))
     async with AsyncKalam(proxy.url) as db, db.stream("answers/paced") as out:
-        start = time.monotonic()
-        for _ in range(30):
-            await out.write("w")
-            await asyncio.sleep(0.005)
+        await out.write("w")
         await out.flush()
-        assert proxy.sent.count(b"Producer-Seq") <= 2 + (time.monotonic() - start) / 0.1
+        for _ in range(29):
+            await out.write("w")
+            await asyncio.sleep(0)
+        assert (proxy.sent.count(b"Producer-Seq"), pauses) == (1, [0.1])
+        has_passed.set()
+        await out.flush()
+        assert proxy.sent.count(b"Producer-Seq") == 2
 
 
 def test_a_stream_can_have_a_lifetime(admin: Kalam) -> None:

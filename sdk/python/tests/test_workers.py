@@ -6,13 +6,14 @@ import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import date
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from conftest import Proxy, crash_server, eventually
+from conftest import PATIENCE_SECONDS, Proxy, crash_server, eventually
 from fastapi import FastAPI
 
-from kalamdb import AsyncJob, AsyncKalam, Job, Kalam, KalamError
+from kalamdb import AsyncJob, AsyncKalam, Job, Kalam, KalamError, _worker
 from kalamdb.fastapi import lifespan
 
 pytestmark = pytest.mark.anyio
@@ -94,7 +95,7 @@ async def test_a_large_backlog_is_read_again(db: AsyncKalam, admin: Kalam, topic
         if len(done) == 1101:
             db.stop()
 
-    await asyncio.wait_for(db.run(signals=False), 60)
+    await asyncio.wait_for(db.run(signals=False), PATIENCE_SECONDS)
     assert done == [1100, *range(1100)]
     assert read_again == [*range(1001, 1100)]
 
@@ -120,7 +121,7 @@ async def test_an_account_with_for_stores_its_backlog(admin: Kalam, topic: str) 
             if len(done) == 1100:
                 db.stop()
 
-        await asyncio.wait_for(db.run(signals=False), 60)
+        await asyncio.wait_for(db.run(signals=False), PATIENCE_SECONDS)
     assert done == [*range(1100)]
 
 
@@ -199,9 +200,18 @@ async def test_a_server_crash_repeats_nothing(db: AsyncKalam, table: str, topic:
         assert sorted(int(row["body"]) for row in found) == list(range(1, 41))
 
 
-async def test_leases_are_renewed_until_the_grace_period_ends(proxy: Proxy, admin: Kalam, table: str) -> None:
+async def test_leases_are_renewed_until_the_grace_period_ends(
+    proxy: Proxy, admin: Kalam, table: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pauses: list[float] = []
+
+    async def skip_pause(seconds: float) -> None:
+        pauses.append(seconds)
+        await asyncio.sleep(0)
+
+    monkeypatch.setattr(_worker, "asyncio", SimpleNamespace(**{**vars(asyncio), "sleep": skip_pause}))
     topic = f"{table}_q"
-    admin.execute(f"CREATE TOPIC {topic} WITH (visibility_timeout_seconds = 1)")
+    admin.execute(f"CREATE TOPIC {topic} WITH (visibility_timeout_seconds = 600)")
     admin.publish(topic, {})
     async with AsyncKalam(proxy.url) as db:
 
@@ -211,7 +221,7 @@ async def test_leases_are_renewed_until_the_grace_period_ends(proxy: Proxy, admi
 
         async with running(db, grace=0):
             await eventually(lambda: proxy.received.count(b'"lost":[]') >= 4)
-            assert available(admin, topic) == []
+            assert (available(admin, topic), max(pauses)) == ([], 200)
     assert available(admin, topic) == [0]
 
 

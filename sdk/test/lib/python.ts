@@ -2,6 +2,7 @@
 import { execFile, execFileSync, spawn } from 'node:child_process';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
+import { PATIENCE_MS } from '../../../tests/it/lib/random.js';
 
 const root = resolve(import.meta.dirname, '../../..');
 export const sources = join(root, 'sdk/python');
@@ -14,9 +15,8 @@ const interpreter = join(root, 'build/deps/clients/python-sdk/bin/python');
 export async function python(args: string[], env: Record<string, string> = {}): Promise<string> {
   const { stdout } = await promisify(execFile)(interpreter, args, {
     cwd: sources,
-    timeout: 280_000,
-    killSignal: 'SIGKILL',
     env: {
+      KL_IT_PATIENCE_MS: String(PATIENCE_MS),
       KL_IT_SCALE: process.env.KL_IT_SCALE,
       HYPOTHESIS_STORAGE_DIRECTORY: join(root, 'build/python/hypothesis'),
       PYTHONPATH: sources,
