@@ -5,12 +5,13 @@ import { after, before, type TestContext } from 'node:test';
 import { Auth, core, createClient, type Client, type ClientOptions, type User, type Watch } from '@kalamdb/client';
 import { createQueue, openAsyncStorage, type WriteQueue } from '@kalamdb/client/offline';
 import type { Page } from 'playwright-core';
-import { eventually, sleep } from '../../tests/it/lib/random.js';
+import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { lastToken } from '../../tests/it/lib/signup.js';
 import { test } from '../../tests/it/lib/test.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { createItems } from './lib/native.js';
+import { nextTurn } from './lib/timers.js';
 
 const password = 'Long-Enough-7!';
 const [ann, ben] = ['ann', 'ben'].map((name) => ({ email: `${name}@example.org`, password }));
@@ -112,7 +113,7 @@ test('a watch logs its error unless a listener reads it or the client has discon
   watches[1].subscribe(({ rows }) => rows);
   await Promise.all(watches.map((watch) => watch.ready()));
   await client.disconnect();
-  await sleep(10); // errors are logged by timers without a delay, which run before this one
+  await new Promise((done) => setTimeout(done)); // errors are logged by timers without a delay, which run before this one
   assert.match(logged.join('\n'), /^SELECT .*ignored.*: .*NOT_FOUND.*$/);
 });
 
@@ -158,11 +159,12 @@ test('no tab is logged out if the old session is rejected before the response to
   t.mock.method(globalThis, 'fetch', async (...call: Parameters<typeof fetch>) => {
     const response = await fetch(...call);
     if (response.url.endsWith('/refresh')) {
+      await response.clone().text();
       rejected.add(response);
     } else if (response.url.endsWith('/password')) {
       queries = tabs.map(me);
       await eventually(() => assert.ok(rejected.size >= tabs.length));
-      await sleep(50); // lets the tabs read those responses
+      await nextTurn(); // the tabs need no I/O to read those responses
     }
     return response;
   });

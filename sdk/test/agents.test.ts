@@ -8,6 +8,7 @@ import { readStream, streamOptions } from '@kalamdb/client/streams';
 import { Agent } from '../../tests/it/lib/mcp.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { settle } from '../../tests/it/lib/settle.js';
 
 const server = await Server.start();
 after(() => server.stop());
@@ -185,7 +186,11 @@ test('readStream() waits for the stream, and starts again after a restart', asyn
   await write('POST', '', 'd day', { 'stream-closed': 'true' });
   assert.equal((await texts.next()).value, 'Good day');
   assert.ok((await texts.next()).done);
-  await assert.rejects(readStream(client, 'none', { signal: AbortSignal.timeout(50) }).next(), { code: 'ABORTED' });
+  const stop = new AbortController();
+  const waiting = assert.rejects(readStream(client, 'none', { signal: stop.signal }).next(), { code: 'ABORTED' });
+  await settle(server);
+  stop.abort();
+  await waiting;
 
   const [{ secret }] = await client.sql<{ secret: string }>("CREATE TOKEN 'reader'");
   const agent = createClient({ url: server.url, auth: Auth.jwt(secret) });

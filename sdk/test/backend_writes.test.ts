@@ -1,10 +1,11 @@
 // Tests how a backend stores a model's output for a user: in a durable stream, in a transaction, and as JSON.
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import { setTimeout } from 'node:timers/promises';
 import { Auth, core, createClient } from '@kalamdb/client';
 import { readStream, streamOptions, writeStream } from '@kalamdb/client/streams';
+import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { holdTime } from './lib/timers.js';
 
 const server = await Server.start();
 after(() => server.stop());
@@ -25,16 +26,25 @@ const textOf = async (path: string) => (await read(path)).text();
 test('a stream writer sends its first piece alone, and paces the later ones', async (t) => {
   const out = await writeStream(backend, 'paced', options);
   const { mock } = t.mock.method(globalThis, 'fetch');
-  const start = performance.now();
+  const appends = () => mock.calls.flatMap((call) => call.arguments[1]?.body ?? []);
+  const time = holdTime(t, /client\/src\/http\./);
   await out.write('first');
-  for (const unit of '🎉'.repeat(15).split('')) {
-    await out.write(unit);
-    await setTimeout(5);
+  await out.flush();
+  assert.deepEqual(appends(), [new TextEncoder().encode('first')]);
+
+  // The first interval ends inside a surrogate pair.
+  const units = '🎉'.repeat(15).split('');
+  for (const sent of [1, 2]) {
+    for (const unit of units.splice(0, 15)) {
+      await out.write(unit);
+      await time.advance(6);
+    }
+    await time.advance(9);
+    assert.equal(appends().length, sent);
+    await time.advance(1);
+    await eventually(() => assert.equal(appends().length, sent + 1));
   }
   await out.flush();
-  const appends = mock.calls.flatMap((call) => call.arguments[1]?.body ?? []);
-  assert.ok(appends.length <= 1 + (performance.now() - start) / 100);
-  assert.deepEqual(appends[0], new TextEncoder().encode('first'));
   assert.equal(await textOf('paced'), `first${'🎉'.repeat(15)}`);
 
   await out.close();

@@ -13,10 +13,10 @@ import { Server } from '../../tests/it/lib/server.js';
 import { describe, longIf, test } from '../../tests/it/lib/test.js';
 import { startAssistant } from './lib/assistant_template.js';
 import { buildPage, bundle, openBrowser } from './lib/browser.js';
-import { type Network, startDevice, WAIT_MS } from './lib/browser_device.js';
+import { type Network, startDevice } from './lib/browser_device.js';
 import { createChat, password } from './lib/team_chat.js';
 
-const until = <T>(check: () => T | Promise<T>) => eventually(check, WAIT_MS);
+const until = <T>(check: () => T | Promise<T>) => eventually(check);
 
 let browser: Browser;
 before(async () => {

@@ -20,9 +20,10 @@ import {
   UNBLOCK,
 } from '../../examples/team-chat/web/src/queries.js';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
-import { eventually, sleep } from '../../tests/it/lib/random.js';
+import { eventually } from '../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
 import { runJob } from '../../tests/it/lib/jobs.js';
+import { settle } from '../../tests/it/lib/settle.js';
 import { test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
 import { blocks, read as readSection } from './lib/documents.js';
@@ -445,7 +446,7 @@ test('a direct conversation is invisible to others, and its members never change
   const runsBefore = await runs();
   await outsider.call('team.join_room', { code });
   await ada.insert('team.messages', { room, body: 'Welcome' });
-  await sleep(200); // A needless evaluation would be combined with the next one.
+  await settle(server); // A needless evaluation would be combined with the next one.
   await server.root().ok("UPDATE team.people SET name = 'Ada' WHERE id = 'ada'");
   await shows('Ada', 'All');
   assert.equal(await runs(), runsBefore + 1);
@@ -701,16 +702,16 @@ async function chatBriefly(t: TestContext, nodes: Server[]) {
   }
 
   // Ada's marks are throttled, and the last one is sent when the room closes.
-  const marks: number[] = [];
-  ada.page.on('request', (request) => request.postData()?.includes('team.marks') && marks.push(Date.now()));
-  const began = Date.now();
+  await ada.page.evaluate(HOLD_MARKS); // The timer of an earlier message can still fire.
+  let nMarks = 0;
+  ada.page.on('request', (request) => request.postData()?.includes('team.marks') && nMarks++);
   for (const text of ['One', 'Two', 'Three', 'Four']) {
     await ben.send(text);
     await ada.reads(text);
     await ada.shows('nav .list small', text);
     await ada.shows('.unread');
   }
-  assert.ok(marks.length <= 1 + (Date.now() - began) / MARK_READ_MS, `${marks.length} marks`);
+  assert.ok(nMarks <= 1, `${nMarks} marks`);
   await ada.page.getByRole('link', { name: 'Settings' }).click();
   await ben.button('Back').click();
   for (const [id] of await root.rows('SELECT id FROM team.people')) {

@@ -18,7 +18,6 @@ import { unzip } from '../../tests/it/lib/zip.js';
 import { type Device, startPushService } from './lib/push_service.js';
 import { createChat, password } from './lib/team_chat.js';
 
-const WAIT_MS = 60_000;
 const APPLE = 'https://web.push.apple.com';
 const config = { 'auth.allow_signup': true, 'auth.confirm_email': false, 'security.user_statements': 'listed' };
 const bodiesOf = ({ received }: Device) => received.map(({ body }) => body).sort();
@@ -59,7 +58,7 @@ async function start(t: TestContext, existing?: Server) {
     eventually(async () => {
       const open = "SELECT sum(lag + in_flight) FROM system.topic_groups WHERE group_id = 'push'";
       assert.equal(await root.value(open), '0');
-    }, WAIT_MS);
+    });
   const owners = async () => (await root.rows('SELECT user_id FROM team.devices ORDER BY 1')).flat();
   const startBackend = () => chat.startBackend(service.env);
   return { server, chat, root, service, ada, room, login, join, untilSent, owners, startBackend };
@@ -114,7 +113,7 @@ test('a push reaches only members who want it, in sessions that are still active
 
   await muter.client.sql(UNMUTE as string, [muter.direct]);
   await ada.send(muter.direct, 'Hello again');
-  await eventually(() => assert.deepEqual(bodiesOf(others[0]), ['Hello again']), WAIT_MS);
+  await eventually(() => assert.deepEqual(bodiesOf(others[0]), ['Hello again']));
 });
 
 test('the backend requests only push services, and a user controls only her devices', {
@@ -166,7 +165,7 @@ test('the backend requests only push services, and a user controls only her devi
   last.respond = (response) => response.writeHead(last.received.length === 1 ? 503 : 201).end();
   service.requests.length = 0;
   await ada.send(mal.direct, 'Hello');
-  await eventually(() => assert.equal(last.received.length, 2), WAIT_MS);
+  await eventually(() => assert.equal(last.received.length, 2));
   assert.deepEqual(new Set(service.requests), new Set([last.endpoint.slice('https://'.length)]));
 
   // Even if users could send any statement, they could read neither the private key nor a device.
@@ -185,7 +184,7 @@ test('pushes arrive through a crash of the backend, which keeps its keys', { lis
   const backend = await startBackend();
   await ada.send(ben.direct, 'Lunch?');
   await ada.send(room, 'Hi @Ben');
-  await eventually(() => assert.equal(phone.received.length, 2), WAIT_MS);
+  await eventually(() => assert.equal(phone.received.length, 2));
   backend.kill('SIGKILL');
   await once(backend, 'exit');
 
@@ -211,9 +210,9 @@ test("a user's silent endpoints delay no other user", { list: 'test-long' }, asy
   await ada.send(mal.direct, 'Hello');
   // These are more jobs than the worker runs at once.
   for (let i = 0; i < 120; i++) await ada.send(eve.direct, `Note ${i}`);
-  await eventually(() => assert.ok(opened >= 20), WAIT_MS);
+  await eventually(() => assert.ok(opened >= 20));
   await ada.send(ben.direct, 'Lunch?');
-  await eventually(() => assert.deepEqual(bodiesOf(phone), ['Lunch?']), WAIT_MS);
+  await eventually(() => assert.deepEqual(bodiesOf(phone), ['Lunch?']));
   // A worker that waited for the silent requests would have let hundreds of them time out first.
   assert.ok(opened >= 20 && opened - closed <= 20 && closed <= 40, `${opened} requests, ${closed} timeouts`);
   assert.equal(await root.value("SELECT count(*) FROM team.devices WHERE user_id = 'eve'"), '10');
@@ -238,7 +237,7 @@ test('a session is checked if its user is in another group', { list: 'test-long'
   const ben = await join('Ben');
   await addGroup(cluster);
   const shard = await shardOf(root, 'ben');
-  await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`), WAIT_MS);
+  await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`));
   const [phone, tablet] = [await ben.add(), await (await login('ben')).add()];
   await startBackend();
   await ada.send(ben.direct, 'Lunch?');
@@ -284,8 +283,8 @@ test('a restore does not resume the pushes of a session that has ended', { list:
     assert.equal((await runJob(root, `RESTORE ${scope} FROM '${path}'`)).status, 'completed');
     expected.push(`Restored the ${scope}`);
     await ada.send(ben.direct, expected.at(-1)!);
-    await eventually(() => assert.deepEqual(bodiesOf(tablet), expected.toSorted()), WAIT_MS);
-    await eventually(async () => assert.deepEqual(await owners(), ['ben']), WAIT_MS);
+    await eventually(() => assert.deepEqual(bodiesOf(tablet), expected.toSorted()));
+    await eventually(async () => assert.deepEqual(await owners(), ['ben']));
     assert.deepEqual(bodiesOf(phone), ['Lunch?']);
   }
 });
@@ -304,11 +303,11 @@ test('failing devices leave one job each, and registrations have a quota', { lis
   await ada.send(mal.direct, 'Hello');
   await startBackend();
   const open = "SELECT sum(lag + in_flight) FROM system.topic_groups WHERE group_id = 'push'";
-  await eventually(async () => assert.equal(await root.value(open), '2'), WAIT_MS);
+  await eventually(async () => assert.equal(await root.value(open), '2'));
   assert.deepEqual(await owners(), ['eve', 'eve']);
   failing.respond = (response) => response.writeHead(201).end();
   failing.received.length = 0;
-  await eventually(() => assert.deepEqual(bodiesOf(failing), ['Note 29']), WAIT_MS);
+  await eventually(() => assert.deepEqual(bodiesOf(failing), ['Note 29']));
 
   const phone = await mal.add();
   for (let i = 0; i < 110; i++) await mal.add(phone); // An unchanged registration is free.
@@ -330,7 +329,7 @@ test('no export or agent reveals the private key, and an agent cannot add a devi
   const { root, ada, startBackend } = await start(t, server);
   const phone = await ada.add();
   await startBackend();
-  await eventually(async () => assert.equal(await root.value('SELECT count(*) FROM team.push_keys'), '1'), WAIT_MS);
+  await eventually(async () => assert.equal(await root.value('SELECT count(*) FROM team.push_keys'), '1'));
   const key = String(await root.value('SELECT private_key FROM team.push_keys'));
 
   const user = await server.login('ada');

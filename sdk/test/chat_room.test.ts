@@ -15,7 +15,6 @@ import { createChat, openDevice, READ_CACHE, signUp } from './lib/team_chat.js';
 const config = { 'auth.allow_signup': true, 'auth.confirm_email': false, 'security.user_statements': 'listed' };
 const SCREENS = { desktop: {}, phone: { viewport: { width: 390, height: 760 }, isMobile: true, hasTouch: true } };
 type Screen = keyof typeof SCREENS;
-const WAIT_MS = 40_000;
 const SQL = /\/api\/sql/; // A repeated request has a query string.
 
 /** Opens the room Lisbon for Ada. Its other member, Ben, has no page. */
@@ -65,10 +64,9 @@ async function start(t: TestContext, screen: Screen) {
       root.ok("INSERT INTO team.messages (room, sender, body) SELECT id, 'ben', unnest($1::text[]) FROM team.rooms", [
         texts,
       ]),
-    stores: (sql: string, ...rows: unknown[][]) =>
-      eventually(async () => assert.deepEqual(await root.rows(sql), rows), WAIT_MS),
+    stores: (sql: string, ...rows: unknown[][]) => eventually(async () => assert.deepEqual(await root.rows(sql), rows)),
     seen: `EXECUTE AS USER '${me}' (SELECT seen::int FROM team.marks)`,
-    sees: (element: Locator) => eventually(async () => assert.ok(await isInView(element), `${element}`), WAIT_MS),
+    sees: (element: Locator) => eventually(async () => assert.ok(await isInView(element), `${element}`)),
     async leave() {
       await page.goto(`${site}#`);
       await ada.shows('main');
@@ -108,11 +106,11 @@ async function checkText({ page, post, send, field, button, shows, stores, choos
       ] as const);
   for (const texts of [ORDINARY_TEXT, TYPED_TEXT]) {
     await post(...texts);
-    await eventually(async () => assert.deepEqual(await newest(texts.length, 'innerText'), texts), WAIT_MS);
+    await eventually(async () => assert.deepEqual(await newest(texts.length, 'innerText'), texts));
   }
   await post(...Object.keys(FORMATTED));
   const html = Object.values(FORMATTED);
-  await eventually(async () => assert.deepEqual(await newest(html.length, 'innerHTML'), html), WAIT_MS);
+  await eventually(async () => assert.deepEqual(await newest(html.length, 'innerHTML'), html));
   await capture('text');
   await send('\n    indented \n');
   await stores(NEWEST, ['    indented']);
@@ -260,7 +258,7 @@ async function checkBehind({ post, switchDevice }: Room) {
     WebSocket.prototype.send = function (data) {
       if (!sessionStorage.hold || !data.includes('quote_sender')) send.call(this, data);
     }`);
-  await eventually(async () => assert.match(await page.evaluate<string>(READ_CACHE), /"body":"Received"/), WAIT_MS);
+  await eventually(async () => assert.match(await page.evaluate<string>(READ_CACHE), /"body":"Received"/));
   await page.evaluate("sessionStorage.hold = 'yes'; location.hash = ''");
   await page.reload();
   await post('Held');

@@ -252,9 +252,7 @@ test('the page and the trigger find the same mentions', async (t) => {
   ];
   for (const [body, ...expected] of examples) assert.deepEqual(highlighted(body), expected, body);
 
-  const began = process.cpuUsage();
-  highlighted('```a\n'.repeat(16_000));
-  assert.ok(process.cpuUsage(began).user < 500_000, 'the time must be linear in the number of fences');
+  highlighted('```a\n'.repeat(500_000)); // would not finish if the time were quadratic in the number of fences
 
   const random = seeded('mentions');
   const pieces = [...'@@ \n\n_-/*aé中😀', '`', '``', '```', '\n```\n', '://', '@assistant'];

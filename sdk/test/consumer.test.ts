@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
-import { after, before, test } from 'node:test';
+import { after, before, test, type TestContext } from 'node:test';
 import type { KalamError } from '@kalamdb/client';
 import {
   Auth,
@@ -11,20 +11,23 @@ import {
   type ConsumerClient,
   type RunConsumerOptions,
 } from '@kalamdb/consumer';
+import { adjustableClock } from '../../tests/it/lib/clock.js';
 import type { Client } from '../../tests/it/lib/http.js';
-import { eventually, sleep } from '../../tests/it/lib/random.js';
+import { eventually, jitter, seeded } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { type HeldTimers, holdTimers } from './lib/timers.js';
 
 interface Job {
   id: string;
   room: string;
 }
 
+const clock = adjustableClock();
 let server: Server;
 let root: Client;
 let client: ConsumerClient;
 before(async () => {
-  server = await Server.start();
+  server = await Server.start({ env: clock.env });
   root = server.root();
   await root.all(`CREATE NAMESPACE work;
     CREATE TABLE work.jobs (id BIGINT PRIMARY KEY, room TEXT) WITH (TYPE = 'USER');
@@ -65,6 +68,38 @@ async function workUntil(enough: () => unknown, options: Options): Promise<void>
     stop.abort();
   }
   await running;
+}
+
+const LEASE_SECONDS = 600;
+const holdRenewals = (t: TestContext) => holdTimers(t, /consumer\/src\/consumer\./);
+
+/** Advances the server's time by more than a lease, and lets the worker renew its leases on schedule. */
+async function outlastLease(renewals: HeldTimers): Promise<void> {
+  const isPlanned = () => eventually(() => assert.equal(renewals.size, 1));
+  await isPlanned();
+  for (const endMs = renewals.nowMs + 1200 * LEASE_SECONDS; renewals.nowMs < endMs; await isPlanned()) {
+    await clock.advance({ seconds: (renewals.nextMs - renewals.nowMs) / 1000 }, server);
+    renewals.fireNext();
+  }
+}
+
+/** Returns the signals of the fetches whose responses a worker has not handled yet. */
+function trackFetches(t: TestContext): Set<AbortSignal> {
+  const pending = new Set<AbortSignal>();
+  const { fetch } = globalThis;
+  t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit = {}) => {
+    if (String(url).endsWith('/consume')) {
+      pending.add(init.signal!);
+    }
+    try {
+      const response = await fetch(url, init);
+      await response.clone().text();
+      return response;
+    } finally {
+      setImmediate(() => pending.delete(init.signal!));
+    }
+  });
+  return pending;
 }
 
 test('consumeBatch() decodes and leases messages, and ack() acknowledges them', async () => {
@@ -118,7 +153,8 @@ test('a row in a message has the same values as in a query result', async () => 
   assert.deepEqual((pair!.payload._old as typeof before)!.at, before!.at);
 });
 
-test('consumer().run() acknowledges automatically, and stop() aborts a long poll immediately', async () => {
+test('consumer().run() acknowledges automatically, and stop() aborts a long poll immediately', async (t) => {
+  const fetches = trackFetches(t);
   await root.all("CREATE TOPIC work.texts; PUBLISH TO work.texts KEY 'k' VALUE 'no JSON'");
   const consumer = client.consumer<string>({ topic: 'work.texts', group_id: 'g', start: 'earliest', auto_ack: true });
   const seen: unknown[] = [];
@@ -126,10 +162,10 @@ test('consumer().run() acknowledges automatically, and stop() aborts a long poll
   await eventually(async () =>
     assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.texts'"), '0'),
   );
-  const begun = Date.now();
+  const poll = await eventually(() => [...fetches].at(-1) ?? assert.fail('the consumer is not polling'));
   consumer.stop();
+  assert.ok(poll.aborted, 'stop() waits for the poll to time out');
   await running;
-  assert.ok(Date.now() - begun < 5000, 'stop() waited for the poll to time out');
   assert.deepEqual(seen, [['no JSON', 'k']]);
 });
 
@@ -226,6 +262,7 @@ test('messages are processed concurrently, but in order for each key', async () 
   await add(...Array.from({ length: 30 }, (_, i): [number, string] => [100 + i, 'abc'[i % 3]!]));
   const busy = new Set<string>();
   const seen = new Map<string, number[]>();
+  const random = seeded('processing times');
   let maxBusy = 0;
   await workUntil(() => assert.equal([...seen.values()].flat().length, 30), {
     topic: 'work.rooms',
@@ -235,7 +272,8 @@ test('messages are processed concurrently, but in order for each key', async () 
       assert.ok(!busy.has(room));
       busy.add(room);
       maxBusy = Math.max(maxBusy, busy.size);
-      await new Promise((done) => setTimeout(done, Number(id) % 4)); // vary the processing time
+      await eventually(() => assert.ok(maxBusy >= 3));
+      await jitter(random, 3);
       seen.set(room, [...(seen.get(room) ?? []), Number(id)]);
       busy.delete(room);
     },
@@ -278,8 +316,9 @@ test('a graceful stop does not count as a delivery of the waiting messages', asy
   assert.deepEqual(seen, seen.toSorted());
 });
 
-test('a backlog of one key leaves the other handlers working, and only 1000 payloads are stored', async () => {
-  await createTopic('work.backlog', 'WITH (visibility_timeout_seconds = 3)');
+test('a backlog of one key leaves the other handlers working, and only 1000 payloads are stored', async (t) => {
+  const renewals = holdRenewals(t);
+  await createTopic('work.backlog', `WITH (visibility_timeout_seconds = ${LEASE_SECONDS})`);
   const backlog = (first: number, n: number) => Array.from({ length: n }, (_, i): [number, string] => [first + i, 'a']);
   await add(...backlog(10_000, 60), [20_000, 'b'], ...backlog(10_060, 1040), [20_001, 'b']);
   const seen: number[] = [];
@@ -292,7 +331,7 @@ test('a backlog of one key leaves the other handlers working, and only 1000 payl
     async onChange(_, { data, offset, message }) {
       if (offset === 0) {
         await eventually(() => assert.equal(seen.length, 2));
-        await sleep(3500); // longer than a lease
+        await outlastLease(renewals);
       }
       nReadAgain += Number(!fetched.has(data));
       seen.push(Number(data.id) * message.delivery_count);
@@ -318,10 +357,11 @@ test('a service account with FOR, which cannot read a message again, stores its 
     order_by: ({ payload }) => payload.room,
   });
   const seen: number[] = [];
+  const fetches = trackFetches(t);
   await consumer.run(async ({ message: { offset } }) => {
     if (offset === 0) {
       await eventually(async () => assert.ok(Number(await leased()) > 1001));
-      await sleep(300); // time in which a worker without the limit would fetch the rest
+      await eventually(() => assert.equal(fetches.size, 0)); // a worker without the limit would keep fetching
       assert.ok(Number(await leased()) <= 1101);
     }
     if (seen.push(offset) === 1200) {
@@ -473,16 +513,18 @@ test('once() does not acknowledge the message if a statement fails', async () =>
   assert.equal(await root.value("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.all'"), '1');
 });
 
-test('a running worker renews its leases, however long messages wait or take to process', async () => {
-  await createTopic('work.slow', 'WITH (visibility_timeout_seconds = 1)');
+test('a running worker renews its leases, however long messages wait or take to process', async (t) => {
+  const renewals = holdRenewals(t);
+  await createTopic('work.slow', `WITH (visibility_timeout_seconds = ${LEASE_SECONDS})`);
   await add(...Array.from({ length: 8 }, (_, i): [number, string] => [400 + i, 'a']));
   const calls: string[] = [];
   await workUntil(() => assert.ok(calls.length >= 8), {
     topic: 'work.slow',
     async onChange(_, { data }) {
       calls.push(data.id);
-      // message 401 takes longer than its lease
-      await new Promise((done) => setTimeout(done, data.id === '401' ? 1500 : 200));
+      if (data.id === '401') {
+        await outlastLease(renewals);
+      }
     },
   });
   assert.deepEqual(

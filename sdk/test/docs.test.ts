@@ -8,7 +8,7 @@ import { join, resolve } from 'node:path';
 import { after, before, test } from 'node:test';
 import { promisify } from 'node:util';
 import type { Browser } from 'playwright-core';
-import { eventually } from '../../tests/it/lib/random.js';
+import { eventually, PATIENCE_MS } from '../../tests/it/lib/random.js';
 import { type Config, cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
@@ -128,7 +128,7 @@ for (const path of documents) {
       const code = withChecks(here(blocks(path, 'ts')));
       const file = join(work, 'program.mjs');
       writeFileSync(file, await bundle(`${code}\nprocess.exit(0);`, { platform: 'node', banner: { js: harness } }));
-      const { stdout } = await run(process.execPath, [file], { timeout: 60_000 });
+      const { stdout } = await run(process.execPath, [file], { timeout: PATIENCE_MS });
       assert.equal(Number(/^checked (\d+)$/m.exec(stdout)?.[1]), code.match(/expect\(\d+, "/g)?.length ?? 0, stdout);
 
       const page = here(blocks(path, 'tsx'));

@@ -8,7 +8,7 @@ import { Auth, createClient, type Client, type KalamError, type Row, type Watch 
 import { createQueue, openAsyncStorage, type WriteQueue } from '@kalamdb/client/offline';
 import { createKeys, type Keys } from '@kalamdb/e2e';
 import type { Page } from 'playwright-core';
-import { eventually } from '../../tests/it/lib/random.js';
+import { eventually, PATIENCE_MS } from '../../tests/it/lib/random.js';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
@@ -476,7 +476,7 @@ test('two browser profiles share notes, including one written offline, and no pl
   const plaintext = execFileSync(
     '/usr/bin/python3', // Debian's Python, which has python3-cryptography
     [join(import.meta.dirname, 'e2e_decrypt.py'), slot, 'canary passphrase', Buffer.from(cell).toString('hex')],
-    { encoding: 'utf8', timeout: 60_000 },
+    { encoding: 'utf8', timeout: PATIENCE_MS },
   );
   assert.deepEqual(JSON.parse(plaintext), ['talk.notes.body', { id }, 'canary 2']);
 

@@ -136,7 +136,7 @@ test('every write from two tabs is applied exactly once when the server is kille
 
 const setTasks = (rows: string) => ann.all(`DELETE FROM sdk.tasks WHERE TRUE; INSERT INTO sdk.tasks VALUES ${rows}`);
 const shows = (page: Page, text: string) =>
-  page.waitForFunction((wanted) => document.body.textContent === wanted, text, { timeout: 20_000 });
+  page.waitForFunction((wanted) => document.body.textContent === wanted, text);
 
 test('edits made while the server is down appear in a new page, and are later applied once', {
   list: 'test-long',
@@ -173,7 +173,7 @@ test('edits made while the server is down appear in a new page, and are later ap
   assert.deepEqual([status, marks, v], ['reconnecting', Array(6).fill(true), '1.10']);
   assert.ok(age > 0 && age < 60_000, `${age} ms old`);
   await server.start();
-  await second.waitForFunction(() => queue.pending === 0, undefined, { timeout: 30_000 });
+  await second.waitForFunction(() => queue.pending === 0);
   assert.deepEqual(await ann.rows('SELECT body, n, v FROM sdk.tasks ORDER BY id'), [
     ['15', 4, null],
     ['16', 4, null],
@@ -203,7 +203,7 @@ test("while the server is down, two tabs see each other's writes, which are appl
     await Promise.all(pages.map((page) => shows(page, `${i}`)));
   }
   await server.start();
-  await pages[0]!.waitForFunction(() => queue.pending === 0, undefined, { timeout: 30_000 });
+  await pages[0]!.waitForFunction(() => queue.pending === 0);
   assert.deepEqual(await ann.rows('SELECT body FROM sdk.tasks'), [['5']]);
   await context.close();
 });

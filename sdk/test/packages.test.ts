@@ -7,6 +7,7 @@ import { dirname, join, resolve } from 'node:path';
 import { after, before } from 'node:test';
 import { promisify } from 'node:util';
 import { build } from 'esbuild';
+import { PATIENCE_MS } from '../../tests/it/lib/random.js';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
 import { buildPackages, type Package } from '../build.js';
@@ -133,13 +134,13 @@ test('an ES module that bundles the client connects', async () => {
     format: 'esm',
     outfile,
   });
-  assert.deepEqual(await run(process.execPath, [outfile], { timeout: 20_000 }), { stdout: '', stderr: '' });
+  assert.deepEqual(await run(process.execPath, [outfile], { timeout: PATIENCE_MS }), { stdout: '', stderr: '' });
 });
 
 for (const file of ['use.mjs', 'use.cjs']) {
   test(`${file} runs`, { list: 'test-long' }, async () => {
     const env = { URL: server.url, TOKEN: server.rootToken() };
-    const { stdout, stderr } = await run(process.execPath, [file], { cwd: project, env, timeout: 20_000 });
+    const { stdout, stderr } = await run(process.execPath, [file], { cwd: project, env, timeout: PATIENCE_MS });
     assert.match(stdout, /^rows: \d+\n$/);
     assert.equal(stderr, '');
   });

@@ -13,10 +13,11 @@ import {
   LogLevel,
 } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
-import { eventually, sleep } from '../../tests/it/lib/random.js';
+import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { PASSWORD } from '../../tests/it/lib/wire.js';
 import { createItems } from './lib/native.js';
+import { nextTurn, shortenTimers } from './lib/timers.js';
 
 const server = await Server.start();
 after(() => server.stop());
@@ -35,10 +36,8 @@ const ignore = () => undefined;
 async function setUp(t: TestContext, shortMs: Record<number, number> = { 5000: 300 }) {
   await ann.ok('DELETE FROM notes WHERE TRUE');
   const net = { fault: '' as '' | 'offline' | 'lose', serverMs: 0, nFailed: 0, sent: [] as string[] };
-  const { fetch, setTimeout } = globalThis;
-  t.mock.method(globalThis, 'setTimeout', (run: () => void, ms: number, ...values: []) =>
-    setTimeout(run, shortMs[ms - (ms % 100)] ?? ms, ...values),
-  );
+  const { fetch } = globalThis;
+  shortenTimers(t, (ms) => shortMs[ms - (ms % 100)] ?? ms);
   t.mock.method(globalThis, 'fetch', async (url: string, init?: RequestInit) => {
     const { fault } = net;
     if (fault === 'offline') {
@@ -613,7 +612,7 @@ test('a write that follows a slow logout is pending until it commits', async (t)
   // The provider returns the same user again.
   await page.client.accessToken();
   const writing = page.write('after');
-  await sleep(0); // runs the microtasks that queue the write behind the logout, which nothing else reveals
+  await nextTurn(); // runs the microtasks that queue the write behind the logout, which nothing else reveals
   release();
   await leaving;
   assert.equal(page.queue.pending, 1);

@@ -11,7 +11,7 @@ import { eventually } from '../../tests/it/lib/random.js';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
 import { bundle, openBrowser } from './lib/browser.js';
-import { startDevice, WAIT_MS } from './lib/browser_device.js';
+import { startDevice } from './lib/browser_device.js';
 import { password } from './lib/team_chat.js';
 
 const PAGE = `import { createClient } from '@kalamdb/client';
@@ -28,7 +28,7 @@ const scripts: Record<string, string> = {
 const browser = await openBrowser();
 after(() => browser.close());
 
-const until = (check: () => unknown) => eventually(check, WAIT_MS);
+const until = (check: () => unknown) => eventually(check);
 const holds = (tab: Page, condition: string) => until(async () => assert.ok(await tab.evaluate(condition), condition));
 const write = (tab: Page, body: string) =>
   tab.evaluate(`void client.insert('notes', { body: '${body}' }).catch(() => {})`);

@@ -7,6 +7,7 @@ import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
 import { createItems } from './lib/native.js';
+import { holdTimers, shortenTimers } from './lib/timers.js';
 
 const server = await Server.start({ config: { 'auth.allow_anonymous': true } });
 after(() => server.stop());
@@ -174,18 +175,14 @@ for (const [name, leave] of Object.entries(discardingLogouts)) {
 test('the queue does not log in by itself after a logout, although the provider could', async (t) => {
   let nCalls = 0;
   const page = await open(t, 'ann', { authProvider: () => Auth.basic('ann', ++nCalls ? password : '') });
-  const { setTimeout } = globalThis;
-  let endBackoff: (() => void) | undefined;
-  t.mock.method(globalThis, 'setTimeout', (run: () => void, ms: number, ...values: []) =>
-    ms === 500 ? void (endBackoff = run) : setTimeout(run, ms, ...values),
-  );
+  const backoffs = holdTimers(t, /client\/src\/http\./);
   net.failing = /sql|auth\/me/;
   const writing = page.client.insert('notes', { body: 'kept' });
-  await eventually(() => assert.ok(endBackoff));
+  await eventually(() => assert.ok(backoffs.size > 0));
   await page.client.logout();
   net.failing = undefined;
   const before = nCalls;
-  endBackoff!();
+  backoffs.fireNext();
   await new Promise(setImmediate); // the queue would call the provider without any I/O
   assert.deepEqual([await bodies('ann'), nCalls, page.queue.pending], [[], before, 0]);
 
@@ -391,8 +388,7 @@ test('a different write fails if another tab has stored its key, but has not ann
 for (const recovers of [false, true]) {
   test(`of two tabs with one key, one fails if its storage ${recovers ? 'had failed' : 'fails'}`, async (t) => {
     const database = (await openAsyncStorage(createItems(new Map()))).openDatabase!('shared');
-    const { setTimeout } = globalThis;
-    t.mock.method(globalThis, 'setTimeout', (run: () => void, ms: number) => setTimeout(run, ms === 5000 ? 300 : ms));
+    shortenTimers(t, (ms) => (ms === 5000 ? 300 : ms));
     async function openTab() {
       const tab = { fails: false };
       const storage = await openAsyncStorage(createItems(new Map()));

@@ -344,7 +344,7 @@ test('the offline queue and the lock for shared tabs are named after the first U
     await page.evaluate('insert(-10)');
     await page.waitForFunction(() => document.title === '1');
     await proxies[1]!.open();
-    await page.waitForFunction(() => document.title === '0', undefined, { timeout: 20_000 });
+    await page.waitForFunction(() => document.title === '0');
     assert.equal(await server.root().value('SELECT count(*) FROM sdk.t WHERE id = -10'), '1');
     const names = await page.evaluate(async () => [
       ...(await indexedDB.databases()).map(({ name }) => name),

@@ -6,10 +6,12 @@ import type { AddressInfo } from 'node:net';
 import { after, before, test } from 'node:test';
 import { Auth, core, createClient, type AuthCredentials, type Row } from '@kalamdb/client';
 import { createClient as createSmallClient } from '@kalamdb/client/small';
+import { adjustableClock } from '../../tests/it/lib/clock.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { createTokens } from '../client/src/auth.js';
 import { createServers } from '../client/src/servers.js';
+import { holdTime, holdTimers } from './lib/timers.js';
 
 const secret = 'a-secret-that-only-this-test-knows-0123456789';
 const password = 'Long-Enough-7!';
@@ -23,25 +25,32 @@ before(async () => {
 });
 after(() => server.stop());
 
+const realNow = Date.now; // the server rejects a token that was issued in its future
+
 // Returns an access token in the server's format that expires after the given number of seconds.
 function token(user: string, seconds: number, role = 'user'): string {
   const now = Math.floor(Date.now() / 1000);
   const part = (x: unknown) => Buffer.from(JSON.stringify(x)).toString('base64url');
   const text =
     `${part({ alg: 'HS256', typ: 'JWT' })}.` +
-    part({ sub: user, iss: 'kalamdb', exp: now + seconds, iat: now, role, token_type: 'access' });
+    part({
+      sub: user,
+      iss: 'kalamdb',
+      exp: now + seconds,
+      iat: Math.min(now, Math.floor(realNow() / 1000)),
+      role,
+      token_type: 'access',
+    });
   return `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
 }
 
 // Creates a client with a live query on s.t. `seen` has the rows and counts auth provider calls and disconnects.
-async function follow(provide: () => AuthCredentials) {
+async function follow(provide: () => AuthCredentials, url = server.url) {
   const seen = { calls: 0, disconnected: 0, rows: [] as Row[] };
   const client = createClient({
-    url: server.url,
+    url,
     authProvider: async () => (seen.calls++, provide()),
-    // the client disconnects after six unanswered pings; six intervals must be longer than any stall of the test
-    // process
-    pingIntervalMs: 400,
+    pingIntervalMs: 0,
     onDisconnect: () => seen.disconnected++,
     logLevel: 5,
   });
@@ -50,24 +59,33 @@ async function follow(provide: () => AuthCredentials) {
   return { client, seen, ids };
 }
 
-test('a token is renewed on the open connection before it expires', async () => {
-  const { client, seen, ids } = await follow(() => Auth.jwt(token('ann', 4)));
-  const begin = Date.now();
-  await eventually(() => assert.ok(Date.now() - begin > 4000)); // wait until the first token has expired
-  await eventually(() => assert.ok(seen.calls >= 3, `the provider was called ${seen.calls} times`));
+test('a token is renewed on the open connection before it expires', async (t) => {
+  const clock = adjustableClock();
+  await using own = await Server.start({ config: { 'auth.jwt_secret': secret }, env: clock.env });
+  await own.root().all("CREATE NAMESPACE s; CREATE USER TABLE s.t (id INT PRIMARY KEY); CREATE USER 'ann'");
+  const time = holdTime(t, /client\/src\/socket\./);
+  const { client, seen, ids } = await follow(() => Auth.jwt(token('ann', 3600)), own.url);
+  t.after(() => client.disconnect());
+
+  // The client renews a token in its last minute. The server's clock follows, and passes the first token's expiry.
+  for (const calls of [2, 3]) {
+    await time.advance(3_570_000);
+    await eventually(() => assert.deepEqual([seen.calls, seen.disconnected], [calls, 0]));
+    await clock.advance({ seconds: 3570 }, own);
+  }
   await client.query('INSERT INTO s.t VALUES (1)');
   await eventually(() => assert.equal(ids(), '1'));
   assert.equal(seen.disconnected, 0);
-  await client.query('DELETE FROM s.t WHERE id = 1');
-  await client.disconnect();
 });
 
 test('the renewal of a token is not delayed if the clock is set back', async (t) => {
+  const ticks = holdTimers(t, /client\/src\/socket\./);
   const tokens = [token('ann', 60), token('ann', 3600)];
   const { client, seen } = await follow(() => Auth.jwt(tokens.length > 1 ? tokens.shift()! : tokens[0]));
   t.after(() => client.disconnect());
   const { now } = Date;
   t.mock.method(Date, 'now', () => now() - 3_600_000);
+  ticks.fireNext();
   await eventually(() => assert.equal(seen.calls, 2));
   assert.equal(seen.disconnected, 0);
 });
@@ -227,7 +245,7 @@ test('user names with non-ASCII characters are decoded from the token', async ()
 });
 
 test('the user stays known while a rejected token cannot be replaced', async () => {
-  const valid = [token('ann', 600)];
+  const valid = [token('ann', 60)];
   const tokens = createTokens(createServers(server.url), () => Auth.jwt(valid.pop() ?? assert.fail('no token')));
   await assert.rejects(tokens.renew(await tokens.current()));
   assert.equal(tokens.me, 'ann');

@@ -8,7 +8,7 @@ import { after, before, type TestContext } from 'node:test';
 import { mayHaveRun } from '@kalamdb/ai';
 import type { Client } from '@kalamdb/client';
 import { runJob } from '../../tests/it/lib/jobs.js';
-import { assertTiming } from '../../tests/it/lib/random.js';
+import { assertTiming, PATIENCE_MS } from '../../tests/it/lib/random.js';
 import { describe, test } from '../../tests/it/lib/test.js';
 import { parseJson } from '../client/src/json.js';
 import { conversationTests, transcripts } from './lib/assistant_conversations.js';
@@ -295,7 +295,7 @@ function suite(language: 'typescript' | 'python') {
   async function assertStartFails(t: TestContext, user: string, expected: RegExp) {
     const worker = app.spawnWorker(user, 'pipe');
     t.after(() => worker.kill('SIGKILL'));
-    const exited = once(worker, 'exit', { signal: AbortSignal.timeout(120_000) });
+    const exited = once(worker, 'exit', { signal: AbortSignal.timeout(PATIENCE_MS) });
     const [log, [status]] = await Promise.all([readText(worker.stderr!), exited]);
     assert.match(log, expected);
     assert.notEqual(status, 0);

@@ -28,7 +28,6 @@ const template = join(makeTempDir(), 'app');
 execFileSync(cliBinary, ['init', '--template', 'assistant-python', template]);
 const read = (path: string) => readFileSync(resolve(template, path), 'utf8');
 const password = 'Long-Enough-7!';
-const WAIT_MS = 120_000;
 const LANGUAGES = ['python', 'typescript'];
 const PATH = `${process.env.PATH}:${join(root, 'node_modules/.bin')}`;
 
@@ -265,7 +264,7 @@ async function discardsMessages(t: TestContext, language: string) {
     PYTHONPATH: sources,
   });
   const drained = "SELECT count(*) FROM system.topic_groups WHERE topic_id LIKE 'app.%' AND lag = 0";
-  await eventually(async () => assert.equal(Number(await server.root().value(drained)), 2), WAIT_MS);
+  await eventually(async () => assert.equal(Number(await server.root().value(drained)), 2));
   assert.deepEqual(await server.root().rows('CONSUME FROM app.failed FROM EARLIEST LIMIT 1'), []);
 }
 
@@ -296,7 +295,7 @@ async function buildsWithoutSecrets(_t: TestContext, language: string) {
 /** Checks that the page can show the preview of an image, but cannot use inline code or another origin. */
 async function assertPolicy(page: Page, site: string) {
   await page.goto(site);
-  await page.getByLabel('Email').waitFor({ timeout: WAIT_MS });
+  await page.getByLabel('Email').waitFor();
   await page.evaluate(`(async () => {
     window.blocked = [];
     addEventListener('securitypolicyviolation', (event) => blocked.push(event.effectiveDirective));
@@ -308,7 +307,7 @@ async function assertPolicy(page: Page, site: string) {
     await fetch('https://example.org/').catch(() => {});
   })()`);
   const expected = ['connect-src', 'script-src-elem', 'style-src-elem'];
-  await eventually(async () => assert.deepEqual(await page.evaluate('blocked.sort()'), expected), WAIT_MS);
+  await eventually(async () => assert.deepEqual(await page.evaluate('blocked.sort()'), expected));
   await page.close();
 }
 
@@ -349,13 +348,12 @@ async function worksInChromium(t: TestContext, language: string) {
     buildRelease(project);
     startCaddy(t, project, port, server, env.BACKEND_PORT);
   }
-  await eventually(() => fetch(site), WAIT_MS);
+  await eventually(() => fetch(site));
   await assertPolicy(await browser.newPage(), site);
 
   const permissions = ['clipboard-read', 'clipboard-write'];
   const page = await (await browser.newContext({ viewport: { width: 1120, height: 660 }, permissions })).newPage();
   const errors: Error[] = [];
-  page.setDefaultTimeout(WAIT_MS);
   page.on('pageerror', (error) => errors.push(error));
   await page.addInitScript(`addEventListener('securitypolicyviolation', (event) => {
     throw new Error('the content security policy blocked ' + event.blockedURI);
@@ -365,7 +363,7 @@ async function worksInChromium(t: TestContext, language: string) {
   const open = (name: string) => page.getByRole('link', { name }).click();
   const sees = (text: string) => page.getByText(text).waitFor();
   const shows = (selector: string, ...texts: string[]) =>
-    eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts), WAIT_MS);
+    eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts));
   async function submit(name: string, fields: Record<string, string>) {
     for (const [label, value] of Object.entries(fields)) {
       await page
@@ -511,12 +509,12 @@ async function worksInChromium(t: TestContext, language: string) {
     const ada = await server.root().value("SELECT user_id FROM system.users WHERE email = 'ada@example.org'");
     const streams = async () =>
       Number(await server.root().value(`EXECUTE AS USER '${ada}' (SELECT count(*) FROM system.streams)`));
-    await eventually(async () => assert.equal(await streams(), 1), WAIT_MS);
+    await eventually(async () => assert.equal(await streams(), 1));
     await page.getByRole('link', { name: 'Lisbon' }).hover();
     await button('Delete Plan a weekend in Lisbon').click();
     await sees('How can I help?');
-    await eventually(() => assert.ok(call.response.destroyed), WAIT_MS);
-    await eventually(async () => assert.equal(await streams(), 0), WAIT_MS);
+    await eventually(() => assert.ok(call.response.destroyed));
+    await eventually(async () => assert.equal(await streams(), 0));
     assert.equal(Number(await asAllUsers('SELECT count(*) FROM app.replies')), 3);
   });
 
@@ -525,8 +523,8 @@ async function worksInChromium(t: TestContext, language: string) {
     call.write('Once upon a time');
     await shows('article', 'Once upon a time');
     await button('Stop').click();
-    await eventually(() => assert.ok(call.response.destroyed), WAIT_MS);
-    await eventually(() => stored('Once upon a time'), WAIT_MS);
+    await eventually(() => assert.ok(call.response.destroyed));
+    await eventually(() => stored('Once upon a time'));
     await page.reload();
     await sees('You stopped this reply.');
     await screenshot(page, 'stopped');
@@ -593,7 +591,6 @@ async function worksInChromium(t: TestContext, language: string) {
     await shows('.versions span', '2 / 2');
 
     const phone = await page.context().newPage();
-    phone.setDefaultTimeout(WAIT_MS);
     await phone.setViewportSize({ width: 375, height: 660 });
     await phone.goto(page.url());
     await phone.getByRole('button', { name: 'Previous version' }).click();
@@ -707,7 +704,7 @@ async function worksInChromium(t: TestContext, language: string) {
     await eventually(async () => {
       const { messages } = await worker.consumeBatch({ topic: 'app.work', group_id: 'replies' });
       assert.ok(messages.some((message) => message.delivery_count >= 3));
-    }, WAIT_MS);
+    });
     await restartBackend();
     await shows('[role=alert]', 'The assistant could not reply.');
   });

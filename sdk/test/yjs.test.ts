@@ -6,8 +6,9 @@ import { Auth, createClient, LogLevel, type Client } from '@kalamdb/client';
 import { createKeys } from '@kalamdb/e2e';
 import { KalamProvider, type ProviderOptions } from '@kalamdb/yjs';
 import * as Y from 'yjs';
-import { eventually, scaled, seeded, sleep } from '../../tests/it/lib/random.js';
+import { eventually, jitter, scaled, seeded } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { settle } from '../../tests/it/lib/settle.js';
 import { test } from '../../tests/it/lib/test.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { Chaos } from './lib/chaos.js';
@@ -19,6 +20,7 @@ const users: { client: Client; network: Chaos; token: string }[] = [];
 const providers: KalamProvider[] = [];
 let server: Server;
 let key = 0;
+let lastPoll = ''; // the latest long poll of any editor
 
 function open(user: number, doc = new Y.Doc(), options?: ProviderOptions): KalamProvider {
   providers.push(new KalamProvider(users[user].client, { table: 'app.docs', column: 'content', key }, doc, options));
@@ -51,7 +53,8 @@ before(async () => {
   for (const name of ['u0', 'u1', 'u2']) {
     const { token } = await server.createUser(name);
     const network = await Chaos.start(server.port, random);
-    const client = createClient({ url: network.url, auth: Auth.jwt(token), logLevel: LogLevel.None });
+    const onSend = (text: string) => void (text.includes('long-poll') && (lastPoll = text));
+    const client = createClient({ url: network.url, auth: Auth.jwt(token), logLevel: LogLevel.None, onSend });
     users.push({ client, network, token });
   }
 });
@@ -166,7 +169,7 @@ test('three clients converge after random edits, disconnections, reloads and com
       editors[user].destroy();
       editors[user] = open(user, saved);
     }
-    await sleep(4); // interleaves the edits with requests
+    await jitter(random, 8); // interleaves the edits with requests
   }
   await Promise.all(editors.map((editor) => editor.synced()));
   assert.ok((await Promise.all(compactions)).includes(true));
@@ -250,7 +253,10 @@ test('an open editor loses no edits when a snapshot is undone', async () => {
   await type(editor, 'hello');
   await eventually(async () => assert.ok(await editor.compact()));
   await type(editor, '1');
-  await sleep(150); // lets the editor wait at the offset that will be reused
+  // The editor waits at the offset that will be reused.
+  const end = (await request({ method: 'HEAD' })).headers.get('stream-next-offset');
+  await eventually(() => assert.ok(lastPoll.includes(`offset=${end}&`), `${lastPoll} is not at ${end}`));
+  await settle(server);
   const [{ id }] = await users[0].client.sql`SELECT max(change_id) AS id FROM system.changes`;
   await users[0].client.query(`UNDO ${id}`);
   await type(editor, '2');

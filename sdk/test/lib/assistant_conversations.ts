@@ -587,8 +587,7 @@ export function conversationTests(language: Language, getApp: () => Assistant): 
     assert.equal(await tokens(ann), 0);
 
     const call = await ann.ask('Again');
-    call.fail(429, 'Slow down', { 'retry-after': '100' });
-    await new Promise((done) => call.response.once('close', () => setTimeout(done, 500))); // The wait is not observable.
+    await call.failAndWait(429, 'Slow down', { 'retry-after': '100' });
     await ann.chat.stop();
     await eventually(async () => assert.deepEqual(await ann.column('SELECT step FROM app.replies'), [1, 1]));
     assert.equal(await tokens(ann), 0);

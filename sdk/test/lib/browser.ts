@@ -5,6 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { join, resolve } from 'node:path';
 import { build, type BuildOptions } from 'esbuild';
 import { chromium, type Browser, type Page } from 'playwright-core';
+import { PATIENCE_MS } from '../../../tests/it/lib/random.js';
 
 const root = resolve(import.meta.dirname, '../../..');
 
@@ -31,10 +32,20 @@ export function launchOptions(executablePath = findChromium()) {
     '--disable-gpu',
   ];
   const args = process.getuid?.() === 0 ? [...quiet, '--no-sandbox'] : quiet;
-  return { executablePath, headless: true, args };
+  return { executablePath, headless: true, args, timeout: PATIENCE_MS };
 }
 
-export const openBrowser = (): Promise<Browser> => chromium.launch(launchOptions());
+/** Starts a browser whose pages wait for up to PATIENCE_MS. */
+export async function openBrowser(): Promise<Browser> {
+  const browser = await chromium.launch(launchOptions());
+  const newContext = browser.newContext.bind(browser); // newPage() calls it too
+  browser.newContext = async (options) => {
+    const context = await newContext(options);
+    context.setDefaultTimeout(PATIENCE_MS);
+    return context;
+  };
+  return browser;
+}
 
 /** Bundles TypeScript code into one script. Imports of the SDK resolve to its source files. */
 export async function bundle(code: string, options: BuildOptions = {}): Promise<string> {

@@ -7,11 +7,10 @@ import type { Duplex } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import type { TestContext } from 'node:test';
 import type { Browser, BrowserContextOptions } from 'playwright-core';
+import { PATIENCE_MS } from '../../../tests/it/lib/random.js';
 import type { Server } from '../../../tests/it/lib/server.js';
 import { bundle } from './browser.js';
 import type { PageFaults } from './page_faults.js';
-
-export const WAIT_MS = 90_000;
 
 /** `drops responses` affects only writes that contain the word "Message". The page's own files always load. */
 export type Network = 'works' | 'refuses requests' | 'drops requests' | 'drops responses' | 'responds with 401';
@@ -115,7 +114,7 @@ export async function startDevice(
   );
   const context = await browser.newContext({ viewport: { width: 1040, height: 650 }, ...screen });
   t.after(() => context.close());
-  context.setDefaultTimeout(WAIT_MS);
+  context.setDefaultTimeout(PATIENCE_MS);
   await context.addInitScript(await (pageFaults ??= bundle("import './lib/page_faults.js'", { format: 'iife' })));
   /** The uncaught exceptions of all tabs. */
   const errors: string[] = [];

@@ -2,7 +2,7 @@
 // forwards bytes with an optional delay, and injects faults into open connections.
 import { connect, createServer, type Server as Listener, type Socket } from 'node:net';
 import { freePort, listen } from '../../../tests/it/lib/ports.js';
-import { sleep, type Random } from '../../../tests/it/lib/random.js';
+import { jitter, type Random } from '../../../tests/it/lib/random.js';
 
 /**
  * The kinds of fault:
@@ -78,7 +78,7 @@ export class Chaos {
     from.on('data', async (data: Buffer) => {
       from.pause();
       if (this.delayMs > 0) {
-        await sleep(this.random.int(this.delayMs + 1));
+        await jitter(this.random, this.delayMs);
       }
       if (link.held) {
         return;
@@ -98,6 +98,13 @@ export class Chaos {
       this.links.delete(link);
       void (link.held || to.destroySoon());
     });
+  }
+
+  /** Returns true if the proxy discards the data of a client's socket. */
+  holds({ localPort, remotePort }: Socket): boolean {
+    return (
+      remotePort === this.port && [...this.links].some((link) => link.held && link.client.remotePort === localPort)
+    );
   }
 
   /** Injects the fault into all healthy connections, and returns their number. */

@@ -24,11 +24,13 @@ export const createItems = (disk: Map<string, string>, beforeWrite = async () =>
 async function launch(t: TestContext, script: string, url: string, disk: Map<string, string>, send: typeof fetch) {
   let isAlive = true;
   const whileAlive = () => new Promise<void>((done) => isAlive && done());
+  const untilKilled = (start: (run: () => void, ms: number) => NodeJS.Timeout) => (run: () => void, ms: number) =>
+    start(() => isAlive && run(), ms).unref();
   const context = createContext({
     ...{ console, atob, btoa, URL, TextEncoder, AbortController, Headers, Response, WebSocket },
     ...{ performance, queueMicrotask, clearTimeout, clearInterval },
-    setTimeout: (run: () => void, ms: number) => setTimeout(() => isAlive && run(), ms).unref(),
-    setInterval: (run: () => void, ms: number) => setInterval(() => isAlive && run(), ms).unref(),
+    setTimeout: untilKilled(setTimeout),
+    setInterval: untilKilled(setInterval),
     fetch: (to: string, init: RequestInit) => whileAlive().then(() => send(to, init)),
     // React Native has these classes, but without most of their standard methods.
     Blob: class {},

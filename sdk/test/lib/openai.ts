@@ -68,6 +68,18 @@ export class Completion {
     this.response.writeHead(status, { 'content-type': 'application/json', ...headers });
     this.response.end(JSON.stringify({ error: { message } }));
   }
+
+  /** Works like `fail`, and resolves when the client has read the response, after which it closes the connection. */
+  async failAndWait(status: number, message: string, headers = {}): Promise<void> {
+    const body = JSON.stringify({ error: { message } });
+    const framing = {
+      'content-type': 'application/json',
+      'content-length': Buffer.byteLength(body),
+      connection: 'close',
+    };
+    this.response.writeHead(status, { ...framing, ...headers }).write(body);
+    await once(this.response, 'close');
+  }
 }
 
 /** A PNG file with one pixel. */

@@ -5,6 +5,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { Browser } from 'playwright-core';
+import { PATIENCE_MS } from '../../../tests/it/lib/random.js';
 import { makeTempDir, type Server } from '../../../tests/it/lib/server.js';
 import { bundle, Site } from './browser.js';
 
@@ -17,7 +18,7 @@ const start = (program: string, then: string) => `import * as program from './${
 export async function runOnNode(program: string, server: Server): Promise<void> {
   const code = start(
     program,
-    'runProgram(program, process.argv[2]!, process.argv[3]!).then(() => console.log("done"));',
+    `runProgram(program, process.argv[2]!, process.argv[3]!, ${PATIENCE_MS}).then(() => console.log("done"));`,
   );
   const file = join(makeTempDir(), 'program.mjs');
   writeFileSync(file, await bundle(code, { platform: 'node' }));
@@ -30,7 +31,7 @@ export async function runInPage(browser: Browser, program: string, server: Serve
   const code = start(
     program,
     `const [url, token] = location.hash.slice(1).split(',') as [string, string];
-    runProgram(program, url, token).then(() => 'done', String).then((end) => (document.title = end));`,
+    runProgram(program, url, token, ${PATIENCE_MS}).then(() => 'done', String).then((end) => (document.title = end));`,
   );
   const html = '<!doctype html><script type="module" src="page.js"></script>';
   const site = await Site.start({ 'index.html': html, 'page.js': await bundle(code) }, server.url);

@@ -13,12 +13,16 @@ export async function runProgram(
   { run }: { run(context: ProgramContext): Promise<void> },
   url: string,
   token: string,
+  patienceMs: number,
 ): Promise<void> {
   const shown: unknown[] = [];
   const waiting = new Set<() => void>();
   function until(match: (shown: unknown) => boolean): Promise<void> {
     return new Promise((done, fail) => {
-      const timer = setTimeout(() => fail(new Error(`timed out on ${match}; shown: ${JSON.stringify(shown)}`)), 10_000);
+      const timer = setTimeout(
+        () => fail(new Error(`timed out on ${match}; shown: ${JSON.stringify(shown)}`)),
+        patienceMs,
+      );
       const check = () => {
         if (shown.some(match)) {
           clearTimeout(timer);

@@ -9,13 +9,12 @@ import { join, resolve } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { build } from 'esbuild';
 import type { Browser, BrowserContextOptions, Page } from 'playwright-core';
-import { eventually } from '../../../tests/it/lib/random.js';
+import { eventually, PATIENCE_MS } from '../../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, type Server } from '../../../tests/it/lib/server.js';
 import { buildPage } from './browser.js';
 
 const root = resolve(import.meta.dirname, '../../..');
 const bundling = { bundle: true, tsconfig: join(root, 'tsconfig.json'), nodePaths: [join(root, 'node_modules')] };
-const WAIT_MS = 40_000;
 export const password = 'Long-Enough-7!';
 
 /** Returns the queries and rows that the SDK has cached, which it does with a delay. */
@@ -94,7 +93,7 @@ export async function drive(page: Page, url: string, options: BrowserContextOpti
     },
     texts: (selector: string) => page.locator(selector).allTextContents(),
     shows: (selector: string, ...texts: string[]) =>
-      eventually(async () => assert.deepEqual(await user.texts(selector), texts), WAIT_MS),
+      eventually(async () => assert.deepEqual(await user.texts(selector), texts)),
     /** Waits until the newest stored messages have these texts. */
     reads: (...texts: string[]) =>
       user.shows(`article:nth-last-child(-n + ${texts.length} of [aria-busy=false]) p`, ...texts),
@@ -120,7 +119,7 @@ export async function drive(page: Page, url: string, options: BrowserContextOpti
       }
     },
   };
-  page.setDefaultTimeout(WAIT_MS);
+  page.setDefaultTimeout(PATIENCE_MS);
   page.on('dialog', (dialog) => dialog.accept());
   page.on('pageerror', (error) => user.errors.push(String(error)));
   page.on('console', (line) => {
