@@ -6,6 +6,7 @@ import type { Client, Row } from '../lib/http.js';
 import { Agent, type Structured } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { startWithStoppedClock, STOPS_CLOCK } from '../lib/stopped_clock.js';
 import { test } from '../lib/test.js';
 
 const TABLES = `CREATE NAMESPACE app;
@@ -21,13 +22,13 @@ before(async () => {
 });
 after(async () => await server.stop());
 
-async function newUser(): Promise<[Client, Agent]> {
-  const user = await server.createUser(`user${users++}`);
+async function newUser(at = server): Promise<[Client, Agent]> {
+  const user = await at.createUser(`user${users++}`);
   return [user, await Agent.create(user, 'assistant', "NAMESPACE = 'app'")];
 }
 /** Waits until the user has exactly `n` live queries, and all of them have read their initial rows. */
-async function waiting(user: Client, n: number): Promise<void> {
-  const statuses = () => root.rows('SELECT status FROM system.live WHERE user_id = $1', [user.user]);
+async function waiting(user: Client, n: number, admin = root): Promise<void> {
+  const statuses = () => admin.rows('SELECT status FROM system.live WHERE user_id = $1', [user.user]);
   await eventually(async () => assert.deepEqual(await statuses(), Array(n).fill(['active'])));
 }
 /** Starts a watch, executes `change` once the watch is waiting, and returns the result of the watch. */
@@ -196,15 +197,26 @@ test('a watch ends on timeout, disconnect or token revocation, and a user can ha
   const revoked = agent.call('watch', args);
   await waiting(user, 16);
   assert.match(await agent.fails('watch', args), /limit of 16 waiting requests/);
-  const began = Date.now();
   assert.deepEqual((await (await newUser())[1].ok('watch', { ...args, seconds: 1 })).rows, []);
-  assert.ok(Date.now() - began >= 1000);
   hangUp.abort();
   assert.deepEqual(new Set(await Promise.all(left)), new Set(['gone']));
   await waiting(user, 1);
   await user.all("DROP TOKEN 'assistant'; INSERT INTO app.tasks VALUES (1, 'secret', FALSE)");
   assert.equal((await revoked).http, 401);
   await waiting(user, 0);
+});
+
+test('a watch waits for the requested time', STOPS_CLOCK, async () => {
+  await using clock = await startWithStoppedClock();
+  const admin = clock.server.root();
+  await admin.all(TABLES);
+  const [user, agent] = await newUser(clock.server);
+  const response = agent.ok('watch', { sql: 'SELECT * FROM tasks', seconds: 30 });
+  await waiting(user, 1, admin);
+  await clock.advance(29_990);
+  await waiting(user, 1, admin);
+  await clock.advance(20);
+  assert.deepEqual((await response).rows, []);
 });
 
 /**

@@ -109,7 +109,9 @@ test('the list is transactional and durable', async () => {
 });
 
 test('a user receives no row or notice from work that is rolled back', async () => {
-  const sql = "SELECT guess(); SELECT 1 / $1::int, repeat('x', $2::int), pg_sleep($3::float8)";
+  const [BRIEFLY, UNTIL_CANCELED] = [1, 2];
+  const sql = `SELECT guess(); SELECT 1 / $1::int, repeat('x', $2::int),
+    CASE $3::int WHEN ${BRIEFLY} THEN pg_sleep(0.001) WHEN ${UNTIL_CANCELED} THEN pg_sleep(1000) END`;
   await root.all(`CREATE USER TABLE attempts (id SERIAL PRIMARY KEY, n INT);
     CREATE FUNCTION guess() RETURNS text LANGUAGE plpgsql AS $$
       BEGIN INSERT INTO attempts (n) VALUES (1); RAISE NOTICE 'verdict'; RETURN 'verdict'; END $$;
@@ -141,13 +143,13 @@ test('a user receives no row or notice from work that is rolled back', async () 
     const rejected = hasMovingShards && headers === key ? { 'idempotency-key': 'rejected' } : headers;
     await assertHidden(await send(ann, { sql: 'BEGIN; SELECT guess()' }, rejected), /transaction/);
 
-    const killed = send(ann, request(1, 1, 20), headers);
+    const killed = send(ann, request(1, 1, UNTIL_CANCELED), headers);
     await untilRunning(1);
     await root.ok(`KILL QUERY '${(await running())[0][0]}'`);
     await assertHidden(await killed, /cancel|kill/i);
 
     const abort = new AbortController();
-    const disconnected = assert.rejects(send(ann, request(1, 1, 20), headers, abort.signal));
+    const disconnected = assert.rejects(send(ann, request(1, 1, UNTIL_CANCELED), headers, abort.signal));
     await untilRunning(1);
     abort.abort();
     await disconnected;
@@ -162,7 +164,9 @@ test('a user receives no row or notice from work that is rolled back', async () 
   assert.equal(await attempts(), 1);
 
   // Different requests cannot share that attempt.
-  const racing = await Promise.all([1, 2, 3, 4].map((n) => send(ann, request(n, 1, 0.01), { 'idempotency-key': 'r' })));
+  const racing = await Promise.all(
+    [1, 2, 3, 4].map((n) => send(ann, request(n, 1, BRIEFLY), { 'idempotency-key': 'r' })),
+  );
   assert.equal(racing.filter((reply) => /verdict/.test(JSON.stringify(reply))).length, 1);
   assert.equal(await attempts(), 2);
 });

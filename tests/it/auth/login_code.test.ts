@@ -7,7 +7,7 @@ import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'n
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { eventually } from '../lib/random.js';
+import { eventually, PATIENCE_MS } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary, makeTempDir } from '../lib/server.js';
 
 let server: Server;
@@ -71,7 +71,7 @@ describe('a login code', () => {
 
 describe('kalam ui', () => {
   const run = (args: string[], env = {}) =>
-    spawnSync(cliBinary, ['ui', ...args], { env: cleanEnv(server.dir, env), encoding: 'utf8', timeout: 15_000 });
+    spawnSync(cliBinary, ['ui', ...args], { env: cleanEnv(server.dir, env), encoding: 'utf8', timeout: PATIENCE_MS });
 
   test('prints a URL with a valid login code', async () => {
     const { status, stdout } = run(['-p', `${server.port}`], { KALAMDB_TOKEN: 'of another user' });

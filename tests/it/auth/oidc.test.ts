@@ -10,6 +10,7 @@ import { freePort } from '../lib/ports.js';
 import { encode, FakeProvider, tokenClient, makeKey, now, postAuth, publicJwk, signJwt } from '../lib/providers.js';
 import { eventually } from '../lib/random.js';
 import { type Config, Server } from '../lib/server.js';
+import { startWithStoppedClock } from '../lib/stopped_clock.js';
 import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
@@ -274,22 +275,22 @@ describe('tokens', () => {
 describe('keys and providers', { concurrency: true }, () => {
   test('an unknown key id triggers a rate-limited key fetch', { singleGroup: 'server internals' }, async () => {
     const provider = await FakeProvider.start();
-    await withServer(provider.settings('p', { client_id: 'app', audience: [] }), async (server) => {
-      await userOf(tokenClient(server, provider.token('ada')));
-      await denied(tokenClient(server, provider.token('ada', { aud: 'other' })));
-      provider.keys.unshift(makeKey('ES256'));
-      await userOf(tokenClient(server, provider.token('ada')));
-      const began = Date.now();
-      await Promise.all(
-        Array.from({ length: 60 }, () =>
-          denied(
-            tokenClient(server, provider.token('ada', {}, makeKey('ES256'))),
-            /not signed with any key of provider p/,
-          ),
+    const config = provider.settings('p', { client_id: 'app', audience: [] });
+    await using clock = await startWithStoppedClock({ config });
+    const { server } = clock;
+    await userOf(tokenClient(server, provider.token('ada')));
+    await denied(tokenClient(server, provider.token('ada', { aud: 'other' })));
+    provider.keys.unshift(makeKey('ES256'));
+    await userOf(tokenClient(server, provider.token('ada')));
+    await Promise.all(
+      Array.from({ length: 60 }, () =>
+        denied(
+          tokenClient(server, provider.token('ada', {}, makeKey('ES256'))),
+          /not signed with any key of provider p/,
         ),
-      );
-      assert.ok(provider.keyFetches <= 5 + (Date.now() - began) / 10_000, `${provider.keyFetches} fetches`);
-    });
+      ),
+    );
+    assert.ok(provider.keyFetches <= 5, `${provider.keyFetches} fetches`);
   });
 
   test('cached keys survive a provider outage, and are dropped when the provider withdraws them', async () => {

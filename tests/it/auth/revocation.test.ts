@@ -6,24 +6,27 @@ import { randomBytes, randomUUID } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { type IncomingMessage, request } from 'node:http';
 import { after, before } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { awaitJob } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
+import { type Hold, hold, replaceableFaults } from '../lib/faults.js';
 import { reference, storedName, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { enter } from '../lib/private_channels.js';
 import { FakeProvider, tokenClient } from '../lib/providers.js';
-import { eventually, sleep } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { openSocket } from '../lib/realtime.js';
 import { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { authOk, clientOf } from '../lib/signup.js';
 import { connect, dataOf, publishableKey, secretKey, supabaseConfig } from '../lib/supabase.js';
 import { test } from '../lib/test.js';
 import { PASSWORD, query, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
-const GRACE_MS = 5000;
-/** A Supabase channel applies new claims within GRACE_MS. Every other loss takes effect immediately. */
+const GRACE = { seconds: 5 };
+/** A Supabase channel applies new claims within GRACE. Every other loss takes effect immediately. */
 const CLAIMS_ARE_DELAYED = /^channel[^:]*: claims/;
 
 /** An account, and the key of the row in `notes` that it can see at first. */
@@ -36,6 +39,7 @@ interface Kind<T> {
   open(cell: Cell): Promise<T>;
 }
 
+const clock = adjustableClock();
 let server: Server;
 let provider: FakeProvider;
 let backend: Streams;
@@ -377,13 +381,23 @@ const send = (user: Client, sql: string) => {
   return async () => JSON.stringify(await reply);
 };
 
-/** Starts a request that sleeps before it runs `sql`. */
+let sleeps: Promise<Hold>;
+let sleepers = 0;
+
+/** Starts a request that sleeps before it runs `sql`. All sleeps end when the last of their rows has been written. */
 async function sleepBefore(user: Client, key: number, sql: string) {
-  const result = send(user, `SELECT pg_sleep(2) AS sleep${key}_; ${sql}`);
+  if (sleepers++ === 0) {
+    sleeps = hold(server.nodes, 'sql.sleep');
+  }
+  const held = await sleeps;
+  const result = send(user, `SELECT pg_sleep(0.001) AS sleep${key}_; ${sql}`);
   const running = `SELECT 1 FROM system.queries WHERE user_id = '${user.user}' AND sql LIKE '%sleep${key}\\_%'`;
   await eventually(async () => assert.equal((await server.root().rows(running)).length, 1));
   return async () => {
     await updater(key)('late-row');
+    if (--sleepers === 0) {
+      await held.release();
+    }
     return await result();
   };
 }
@@ -575,6 +589,7 @@ async function createCell(hasProvider = false): Promise<Cell> {
 before(async () => {
   provider = await FakeProvider.start('/');
   server = await Server.start({
+    env: { ...clock.env, ...replaceableFaults },
     config: {
       ...supabaseConfig,
       ...provider.settings('one'),
@@ -627,14 +642,20 @@ test('no connection receives a row that is written after its user lost access', 
       }
     }),
   );
-  await sleep(GRACE_MS);
+  await settle(server);
+  clock.jump(GRACE);
+  await settle(server);
   assert.deepEqual(withText('early-row'), []);
   await Promise.all(all.map((cell) => cell.opened.write('late-row')));
 
   const expected = namesOf(all.filter((cell) => cell.keeps));
   await eventually(async () => assert.deepEqual(withText('late-row'), expected));
-  await sleep(300); // a forbidden row could arrive after the permitted ones
-  assert.deepEqual(withText('late-row'), expected);
+
+  // A forbidden row could arrive after the permitted ones, so wait for one more delivery to each of those.
+  await settle(server);
+  await Promise.all(all.filter((cell) => cell.keeps).map((cell) => cell.opened.write('last-row')));
+  await eventually(async () => assert.deepEqual(withText('last-row'), expected));
+  assert.deepEqual([withText('early-row'), withText('late-row')], [[], expected]);
 });
 
 test('a request that is pending when its user loses access receives nothing more', async () => {
@@ -642,14 +663,14 @@ test('a request that is pending when its user loses access receives nothing more
   await uploadOk(server.root(), "INSERT INTO large VALUES (1, FILE('a'))", { a: content });
   await dataOf(connect(server, secretKey).storage.from('files').upload('large', content));
 
-  const running = [];
+  const wrong = [];
   for (const [name, kind] of Object.entries(pending)) {
     const cells = await openCells(name, kind);
     const finish = async (cell: (typeof cells)[0]) => ({ ...cell, text: await cell.opened() });
     await Promise.all(cells.map((cell) => cell.lose()));
-    running.push(Promise.all(cells.map(finish)));
+    const finished = await Promise.all(cells.map(finish));
+    wrong.push(...finished.filter((cell) => cell.text.includes('late-row') !== cell.keeps));
   }
-  const wrong = (await Promise.all(running)).flat().filter((cell) => cell.text.includes('late-row') !== cell.keeps);
   assert.deepEqual(
     wrong.map((cell) => `${cell.name}: ${cell.text}`),
     [],

@@ -25,7 +25,7 @@ export const problemsOf = (client: Client, name: string) =>
 
 /** Creates the table `starts`, to which SLOW_COMMAND commits a row before it waits. */
 export const CREATE_STARTS = 'CREATE EXTENSION pg_cron; CREATE SHARED TABLE starts (at TIMESTAMPTZ)';
-export const SLOW_COMMAND = 'BEGIN; INSERT INTO starts VALUES (now()); COMMIT; SELECT pg_sleep(25)';
+export const SLOW_COMMAND = 'BEGIN; INSERT INTO starts VALUES (now()); COMMIT; SELECT pg_sleep(1000)';
 
 /** Returns a daily schedule that is due in two hours, so that it runs only if a test advances the clock. */
 export function inTwoHours(): string {

@@ -1,5 +1,8 @@
 // Parses the response of GET /metrics, and enforces the Prometheus text format 0.0.4 and its naming conventions.
 import assert from 'node:assert/strict';
+import { eventually } from './random.js';
+import type { Server } from './server.js';
+import { settle } from './settle.js';
 
 export interface Sample {
   name: string;
@@ -121,4 +124,10 @@ export async function scrape(url: string, headers: Record<string, string> = {}):
   assert.equal(reply.status, 200, text);
   assert.equal(reply.headers.get('content-type'), 'text/plain; version=0.0.4; charset=utf-8');
   return new Metrics(text);
+}
+
+/** Waits until the server has `count` HTTP requests in progress, and has done all that it can for them. */
+export async function untilPending(server: Server, count: number): Promise<void> {
+  await eventually(async () => assert.equal((await scrape(server.url)).get('http_requests_in_progress'), count + 1));
+  await settle(server);
 }

@@ -11,27 +11,33 @@ export const STOPS_CLOCK: Options = { singleGroup: 'timing' };
 
 export interface StoppedClock extends AsyncDisposable {
   server: Server;
-  /** Settles the server, advances its monotonic clock, and settles it again. */
+  /** Settles the server, advances its clocks, and settles it again. */
   advance(ms: number): Promise<void>;
-  /** Advances the monotonic clock, and waits for nothing. */
+  /** Advances the clocks, and waits for nothing. */
   jump(ms: number): void;
   /** Lets the clock run, which the server needs in order to exit. */
   resume(): void;
 }
 
+let library: Record<string, string> | undefined;
+
 /** Starts a server whose monotonic clock is stopped. Disposing of the result stops the server. */
 export async function startWithStoppedClock(options: StartOptions = {}): Promise<StoppedClock> {
-  const file = join(makeTempDir(), 'state');
-  const state = new BigInt64Array(2); // see stopped_clock.c
-  writeFileSync(file, state);
-  const add = (field: number, n: number) => {
-    state[field] += BigInt(n);
-    writeFileSync(file, state, { flag: 'r+' }); // Overwrite in place, because the server has mapped the file.
+  const file = join(makeTempDir(), 'offsets');
+  let [jumpedNs, isStopped] = [0n, 1n];
+  const publish = (flag: string) => writeFileSync(file, BigInt64Array.of(0n, 0n, jumpedNs, isStopped), { flag });
+  const jump = (ms: number) => {
+    jumpedNs += BigInt(ms) * 1_000_000n;
+    publish('r+'); // Overwrite in place, because the server has mapped the file.
   };
-  const jump = (ms: number) => add(0, ms);
-  const resume = () => add(1, 1);
+  const resume = () => {
+    isStopped = 0n;
+    publish('r+');
+  };
+  publish('w');
 
-  const env = { ...options.env, ...preload('stopped_clock.c'), KL_STOPPED_CLOCK: file };
+  library ??= preload('clock.c');
+  const env = { ...options.env, ...library, KL_CLOCK: file };
   const server = await Server.start({ ...options, env });
   return {
     server,

@@ -4,19 +4,22 @@
 // Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { flush } from '../lib/cold.js';
 import { Copy, canonical } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { Socket, type Ack, type Batch, type Change, type Message } from '../lib/ws.js';
 
+const clock = adjustableClock();
 let server: Server;
 let root: Client;
 let alice: Client;
 let bob: Client;
 before(async () => {
-  server = await Server.start();
+  server = await Server.start({ env: clock.env });
   root = server.root();
   await root.message('CREATE NAMESPACE l');
   await root.message("CREATE TABLE l.pool (id BIGINT PRIMARY KEY, b TEXT) WITH (TYPE='SHARED')");
@@ -581,24 +584,22 @@ describe('messages', { concurrency: false }, () => {
   });
 
   test('STREAM rows that expire or are evicted from a full buffer are sent as deletes', async () => {
-    await root.message("CREATE TABLE l.ttl (id INT, v TEXT) WITH (TYPE='STREAM', TTL_SECONDS=1)");
-    await root.message('CREATE STREAM TABLE l.ring (id INT) RETENTION 600 MAX_BUFFER 5');
+    await root.message("CREATE TABLE l.ttl (id INT, v TEXT) WITH (TYPE='STREAM', TTL_SECONDS=600)");
+    await root.message('CREATE STREAM TABLE l.ring (id INT) RETENTION 3600 MAX_BUFFER 5');
     const ttl = new Copy(alice, 'ttl', 'SELECT * FROM l.ttl', '_seq');
     const ring = new Copy(alice, 'ring', 'SELECT * FROM l.ring', '_seq');
     await ttl.connect();
     await ring.connect();
-    ttl.keepHistory = true; // The rows can expire before the test looks at them, so record the received messages.
-    const begun = performance.now();
     await alice.ok("INSERT INTO l.ttl VALUES (1, 'a'), (2, 'b')");
-    const inserted = () => (ttl.history as Change[]).filter((m) => m.change_type === 'insert').flatMap((m) => m.rows!);
-    await eventually(() =>
-      assert.deepEqual(
-        inserted().map((row) => row.id),
-        [1, 2],
-      ),
+    await clock.advance({ minutes: 7 }, server);
+    await ttl.socket!.sync();
+    assert.deepEqual(
+      [...ttl.rows.values()].map((row) => row.id),
+      [1, 2],
+      'the rows expired early',
     );
-    await eventually(() => assert.equal(ttl.rows.size, 0), 4000);
-    assert.ok(performance.now() - begun > 900, 'the rows expired early');
+    await clock.advance({ minutes: 3 }, server);
+    await eventually(() => assert.equal(ttl.rows.size, 0));
     assert.equal(await alice.value('SELECT COUNT(*) FROM l.ttl'), '0');
     for (let i = 0; i < 8; i++) {
       await alice.ok(`INSERT INTO l.ring VALUES (${i})`);
@@ -614,14 +615,18 @@ describe('messages', { concurrency: false }, () => {
   test('a filter on NOW() is reevaluated as time passes', async () => {
     await root.message("CREATE TABLE l.recent (id INT PRIMARY KEY, at TIMESTAMP DEFAULT NOW()) WITH (TYPE='USER')");
     const s = await Socket.open(alice);
-    const recent = "SELECT id FROM l.recent WHERE at > NOW() - INTERVAL '1 second'";
+    const recent = "SELECT id FROM l.recent WHERE at > NOW() - INTERVAL '5 minutes'";
     s.subscribe('recent', recent, {});
-    s.subscribe('older', "SELECT count(*) AS n FROM l.recent WHERE at <= NOW() - INTERVAL '1 second'", {});
+    s.subscribe('older', "SELECT count(*) AS n FROM l.recent WHERE at <= NOW() - INTERVAL '5 minutes'", {});
     await s.take(2, 'recent');
     await s.take(2, 'older');
     const changes = (id: string) =>
       s.messages.filter((m) => m.type === 'change' && m.subscription_id === id) as Change[];
-    await alice.ok("INSERT INTO l.recent VALUES (1, NOW()), (2, NOW() - INTERVAL '1 minute')");
+    await alice.ok("INSERT INTO l.recent VALUES (1, NOW()), (2, NOW() - INTERVAL '1 hour')");
+    await s.sync();
+    await settle(server);
+    clock.jump({ minutes: 5 });
+    await settle(server);
     await eventually(() =>
       assert.deepEqual(
         changes('recent').map((m) => [m.change_type, m.rows?.[0].id, m.old_values?.[0].id]),
@@ -637,7 +642,7 @@ describe('messages', { concurrency: false }, () => {
   });
 
   test('a STREAM row replaces the older row with the same key', async () => {
-    await root.message("CREATE TABLE l.beats (id INT PRIMARY KEY, n INT) WITH (TYPE='STREAM', TTL_SECONDS=2)");
+    await root.message("CREATE TABLE l.beats (id INT PRIMARY KEY, n INT) WITH (TYPE='STREAM', TTL_SECONDS=300)");
     const s = await Socket.open(alice);
     s.subscribe('beats', 'SELECT * FROM l.beats', {});
     await s.take(1, 'beats');
@@ -645,12 +650,13 @@ describe('messages', { concurrency: false }, () => {
       await alice.ok(`INSERT INTO l.beats VALUES (1, ${n})`);
     }
     await alice.ok('INSERT INTO l.beats VALUES (2, 7), (1, 3), (2, 8)');
+    await clock.advance({ minutes: 5 }, server);
     const changes = () => s.messages.filter((m) => m.type === 'change') as Change[];
     await eventually(() => assert.equal(changes().length, 8));
     assert.deepEqual(
       changes().map((m) => [m.change_type, m.rows?.[0].n, m.old_values?.[0].n]),
       [
-        // Each replacement of a row restarts its two-second TTL.
+        // Each replacement of a row restarts its TTL.
         ['insert', 0, undefined],
         ['update', 1, 0],
         ['update', 2, 1],

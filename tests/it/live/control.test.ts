@@ -7,6 +7,7 @@ import { Copy, canonical } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { startWithStoppedClock, STOPS_CLOCK } from '../lib/stopped_clock.js';
 import { describe, test } from '../lib/test.js';
 import { Socket, type Batch, type Change, type Message } from '../lib/ws.js';
 
@@ -210,25 +211,27 @@ test('two users with identical queries each receive only their own rows', async 
   }
 });
 
-test('a materialized result is reevaluated once per live.reevaluate_min_interval_ms after a burst', async () => {
-  const throttled = await Server.start({ config: { 'live.reevaluate_min_interval_ms': 400 } });
-  try {
-    const owner = throttled.root();
+test(
+  'a materialized result is reevaluated once per live.reevaluate_min_interval_ms after a burst',
+  STOPS_CLOCK,
+  async () => {
+    await using clock = await startWithStoppedClock({ config: { 'live.reevaluate_min_interval_ms': 400 } });
+    const owner = clock.server.root();
     await owner.all("CREATE NAMESPACE x; CREATE TABLE x.t (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
     const copy = new Copy(owner, 'n', 'SELECT count(*) AS n FROM x.t', 'auto');
     await copy.connect();
-    const start = performance.now();
     for (let i = 0; i < 200; i++) {
       await owner.ok(`INSERT INTO x.t VALUES (${i})`);
+      if (i === 100) {
+        await clock.advance(390);
+      }
     }
+    await clock.advance(20);
     await equal(copy);
-    const most = Math.ceil((performance.now() - start) / 400) + 1;
-    assert.ok(copy.changes <= most, `${copy.changes} changes, expected at most ${most}`);
+    assert.ok(copy.changes <= 2, `${copy.changes} changes`);
     copy.disconnect();
-  } finally {
-    await throttled.stop();
-  }
-});
+  },
+);
 
 test('a new subscriber of a shared result does not wait for live.reevaluate_min_interval_ms', async (t) => {
   const throttled = await Server.start({ config: { 'live.reevaluate_min_interval_ms': 60_000 } });

@@ -9,7 +9,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';
 import type { Client, Row } from '../lib/http.js';
-import { eventually, scaled, seeded, sleep } from '../lib/random.js';
+import { eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import type { Batch, Change, Message } from '../lib/ws.js';
 
@@ -246,9 +246,7 @@ test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, async (
     const work = Promise.all(writers.map((w) => w.run()));
     await connected;
     const enough = acked() + random.range(20, 250);
-    for (const end = Date.now() + 30_000; acked() < enough && Date.now() < end;) {
-      await sleep(5); // polling interval
-    }
+    await Promise.race([work, eventually(() => assert.ok(acked() >= enough, 'too few writes'))]);
     await server.kill();
     await work;
     [...all, ...results].forEach((s) => s.disconnect());

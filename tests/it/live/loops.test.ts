@@ -2,14 +2,16 @@
 // Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { after, before, type TestContext } from 'node:test';
+import { after, before, beforeEach, type TestContext } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';
 import { armRunning, hold, replaceableFaults } from '../lib/faults.js';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
-import { assertTiming, eventually } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { test } from '../lib/test.js';
+import { settle } from '../lib/settle.js';
+import { startWithStoppedClock, type StoppedClock } from '../lib/stopped_clock.js';
+import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const VIEWERS = 12;
@@ -25,8 +27,10 @@ let server: Server;
 let root: Client;
 let users: Client[];
 let rooms = 0;
-before(async () => {
-  server = await Server.start({ config, env: replaceableFaults });
+
+/** Creates the users and tables on a server, which the following tests use. */
+async function use(started: Server): Promise<void> {
+  server = started;
   root = server.root();
   users = await Promise.all(Array.from({ length: VIEWERS }, (_, i) => server.createUser(`user${i}`)));
   await root.all(`
@@ -35,7 +39,8 @@ before(async () => {
     CREATE INDEX ON messages (room, id);
     CREATE POLICY see ON members FOR SELECT USING (user_id = CURRENT_USER());
     CREATE POLICY see ON messages FOR SELECT USING (room IN (SELECT room FROM members WHERE user_id = CURRENT_USER()))`);
-});
+}
+before(async () => use(await Server.start({ config, env: replaceableFaults })));
 after(() => server.stop());
 
 const readCounter = async (name: string) => (await scrape(server.url)).get(name)!;
@@ -224,83 +229,96 @@ test("a blocked event loop delays no other loop's viewers of a result that it ha
   await assertCurrent([creator, ...copies]);
 });
 
-/** Sends 100 messages, each after the previous one has arrived. Asserts that some have skipped the interval. */
+/** Sends 100 messages, each after the previous one has arrived. With a stopped clock, each must skip the interval. */
 async function assertEarly(send: (body: string) => Promise<unknown>, copy: Copy, padding = 0): Promise<void> {
-  const times = [performance.now()];
   for (let i = 100; i < 200; i++) {
     await send(`quick ${i}`.padEnd(padding));
     await copy.socket!.sync();
-    times.push(performance.now());
   }
-  const fastestMs = (count: number) => Math.min(...times.slice(count).map((time, i) => time - times[i]));
-  // Three regular runs span two intervals, and even a busy machine is faster than that once.
-  assert.ok(fastestMs(3) < 2 * INTERVAL_MS, `three updates in a row took ${fastestMs(3)} ms`);
-  assertTiming(fastestMs(10) < 2.5 * INTERVAL_MS, `ten updates in a row took ${fastestMs(10)} ms`);
+  await assertCurrent([copy]);
 }
 
-/** Subscribes to results with a tiny output, each of whose updates hashes about `bytes`. */
-async function subscribeToCostly(t: TestContext, user: Client, room: number, count: number, bytes: number) {
+/** Subscribes to `count` different results, which each message of the room changes. */
+async function subscribeToResults(t: TestContext, user: Client, room: number, count: number) {
   const socket = await Socket.open(user);
   t.after(() => socket.drop());
   for (let i = 0; i < count; i++) {
-    const hash = `md5(repeat(left(body, 5), ${bytes / 5 + i}))`;
+    const hash = `md5(repeat(left(body, 5), ${i + 1}))`;
     socket.subscribe(`q${i}`, `SELECT id, ${hash} FROM messages WHERE room = ${room} ORDER BY id DESC LIMIT 1`, {});
   }
   await socket.sync();
   return socket;
 }
 
-test('cheap updates skip the interval, and complete runs do not', async (t) => {
-  const room = await createRoom(t);
-  const maintained = await room.view(users[0]);
-  const complete = await room.view(
-    root,
-    `SELECT max(body) FROM messages WHERE room = ${room.id} HAVING stddev(id) > 0`,
-  );
-  const start = performance.now();
-  await assertEarly(room.send, maintained, 8000);
-  await assertCurrent([maintained, complete]);
-  assert.ok(complete.changes <= 2 * ((performance.now() - start) / INTERVAL_MS + 1), `${complete.changes} changes`);
-});
+// No interval ends in these tests, and an update costs only the server's estimate for its delivery.
+describe('early updates', () => {
+  let clock: StoppedClock;
+  before(async () => {
+    await server.stop();
+    clock = await startWithStoppedClock({ config, env: replaceableFaults });
+    await use(clock.server);
+  });
+  beforeEach(() => clock.advance(1000)); // restores the budgets
+  after(() => clock.resume());
 
-test("one account's backlog of runs stops no other's early updates", async (t) => {
-  const [room, other] = [await createRoom(t), await createRoom(t)];
-  const copy = await room.view(users[0]);
-  await subscribeToCostly(t, users[1], other.id, 40, 5);
-
-  // The hostile account's first four runs stay in the pool, so its other ones keep waiting.
-  await armRunning([server], ['live.run:1=', 'live.run:4']);
-  await other.send('second');
-  await eventually(() => assert.match(server.log(), /fault point live\.run:4/));
-  await armRunning([server], ['live.run:1000000=']);
-  await assertEarly(room.send, copy);
-});
-
-test('the results of one account share one budget for early updates', async (t) => {
-  const results = 8; // fewer than fill a batch, so no backlog stops their early updates
-  const costMs = 0.5; // MD5 needs longer than this for 500 KB
-  const room = await createRoom(t);
-  const socket = await subscribeToCostly(t, users[0], room.id, results, 500_000);
-
-  const [runs, start] = [await countRuns(), performance.now()];
-  for (let i = 0; i < 200; i++) await room.send('again');
-  await socket.sync();
-  const count = (await countRuns()) - runs;
-  const elapsedMs = performance.now() - start + INTERVAL_MS;
-  assert.ok(count <= (results / INTERVAL_MS + 1 / (4 * costMs)) * elapsedMs, `${count} runs in ${elapsedMs} ms`);
-});
-
-test('a client that does not read gets no early updates', async (t) => {
-  const room = await createRoom(t);
-  const copy = await room.view(users[0]);
-  copy.socket!.ws.pause();
-  await eventually(async () => {
-    await room.send(randomBytes(300_000).toString('base64'));
-    assert.ok(await root.value("SELECT bool_or(status = 'catching_up') FROM system.live"));
+  test('cheap updates skip the interval, and complete runs do not', async (t) => {
+    const room = await createRoom(t);
+    const maintained = await room.view(users[0]);
+    const complete = await room.view(
+      root,
+      `SELECT max(body) FROM messages WHERE room = ${room.id} HAVING stddev(id) > 0`,
+    );
+    await assertEarly(room.send, maintained, 8000);
+    await complete.socket!.ping();
+    assert.ok(complete.changes <= 2, `${complete.changes} changes`);
+    await clock.advance(2 * INTERVAL_MS);
+    await assertCurrent([maintained, complete]);
   });
 
-  const [runs, start] = [await countRuns(), performance.now()];
-  for (let i = 0; i < 100; i++) await room.send('small');
-  const count = (await countRuns()) - runs;
-  assert.ok(count <= (performance.now() - start) / INTERVAL_MS + 4, `${count} runs`);
+  test("one account's backlog of runs stops no other's early updates", async (t) => {
+    const [room, other] = [await createRoom(t), await createRoom(t)];
+    const copy = await room.view(users[0]);
+    await subscribeToResults(t, users[1], other.id, 40);
+    await clock.advance(2 * INTERVAL_MS);
+
+    // The hostile account's first four runs stay in the pool, so its other ones keep waiting.
+    await armRunning([server], ['live.run:1=', 'live.run:4']);
+    await other.send('second');
+    await eventually(() => assert.match(server.log(), /fault point live\.run:4/));
+    await armRunning([server], ['live.run:1000000=']);
+    clock.jump(10); // The loop stops waiting for the rest of that batch.
+    await assertEarly(room.send, copy);
+  });
+
+  test('the results of one account share one budget for early updates', async (t) => {
+    const results = 8; // fewer than fill a batch, so no backlog stops their early updates
+    const budget = 20_000 / (4 * 10); // 20 ms of saved time, and an update pays four times its 10 µs or more
+    const room = await createRoom(t);
+    await subscribeToResults(t, users[0], room.id, results);
+
+    const runs = await countRuns();
+    for (let i = 0; i < 200; i++) {
+      await room.send('again');
+      await settle(server); // Otherwise, one run could cover several messages.
+    }
+    const count = (await countRuns()) - runs;
+    assert.ok(count > 2 * results && count <= budget + 2 * results, `${count} runs`);
+  });
+
+  test('a client that does not read gets no early updates', async (t) => {
+    const room = await createRoom(t);
+    const copy = await room.view(users[0]);
+    copy.socket!.ws.pause();
+    await eventually(async () => {
+      await room.send(randomBytes(300_000).toString('base64'));
+      await clock.advance(2 * INTERVAL_MS);
+      assert.ok(await root.value("SELECT bool_or(status = 'catching_up') FROM system.live"));
+    });
+
+    await clock.advance(1000);
+    const runs = await countRuns();
+    for (let i = 0; i < 100; i++) await room.send('small');
+    const count = (await countRuns()) - runs;
+    assert.ok(count <= 4, `${count} runs`);
+  });
 });

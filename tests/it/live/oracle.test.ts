@@ -12,7 +12,7 @@ import { after, before, test } from 'node:test';
 import { Copy } from '../lib/copy.js';
 import type { Client, Reply, Result } from '../lib/http.js';
 import { Generator, materializedKinds, type Query } from '../lib/liverandom.js';
-import { scaled, seeded, sleep, type Random } from '../lib/random.js';
+import { jitter, PATIENCE_MS, type Random, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Socket, type Message, type SubscribeOptions } from '../lib/ws.js';
 
@@ -42,12 +42,13 @@ after(async () => {
 // ---- event log since the last comparison ----
 
 interface Event {
-  at: number;
+  at: number; // position among all events
   text: string;
 }
+let eventCount = 0;
 const statements: (Event & { user: string })[] = [];
 function note(user: string, request: string[], suffix = ''): void {
-  const at = performance.now();
+  const at = ++eventCount;
   statements.push(...request.map((text, i) => ({ at, user, text: i === request.length - 1 ? text + suffix : text })));
 }
 
@@ -63,12 +64,12 @@ class Watched extends Copy {
     this.stream = query.over.some((t) => t.kind === 'STREAM');
   }
   override take(m: Message): void {
-    this.log.push({ at: performance.now(), text: JSON.stringify(m) });
+    this.log.push({ at: ++eventCount, text: JSON.stringify(m) });
     super.take(m);
   }
   override subscribe(): void {
     this.log.push({
-      at: performance.now(),
+      at: ++eventCount,
       text: `subscribes with ${JSON.stringify(this.options)} from ${this.cursor}`,
     });
     super.subscribe();
@@ -111,7 +112,7 @@ function timeline(copy: Watched, wrong: string[]): string {
     ...statements.filter(touches).map((e) => ({ ...e, text: `${e.user}: ${e.text}` })),
   ];
   events.sort((x, y) => x.at - y.at);
-  const texts = events.map((e) => `${e.at.toFixed(1)} ${e.text.length > 700 ? `${e.text.slice(0, 700)}…` : e.text}`);
+  const texts = events.map((e) => `${e.at} ${e.text.length > 700 ? `${e.text.slice(0, 700)}…` : e.text}`);
   return (
     texts.length > 100 ? [...texts.slice(0, 20), `… ${texts.length - 100} more …`, ...texts.slice(-80)] : texts
   ).join('\n');
@@ -167,7 +168,10 @@ class Connection {
   async sync(): Promise<void> {
     const id = ++this.syncs;
     await new Promise<void>((done, fail) => {
-      const timer = setTimeout(() => fail(new Error(`no response to the sync request of ${this.client.user}`)), 20_000);
+      const timer = setTimeout(
+        () => fail(new Error(`no response to the sync request of ${this.client.user}`)),
+        PATIENCE_MS,
+      );
       this.socket.handlers.set('', (m) => {
         if (m.type === 'synced' && m.id === id) {
           clearTimeout(timer);
@@ -326,7 +330,7 @@ class World {
       }
       await this.act(conn);
       total.steps++;
-      await sleep(this.random.int(5));
+      await jitter(this.random, 4);
     }
   }
 
@@ -419,7 +423,6 @@ function rowsOf(result: Result, { floor, hasSeq }: Copy): string[] {
 
 test(`subscribed rows match SELECT results over ${steps} random steps`, async () => {
   const random = seeded('live oracle');
-  const [start, cpu] = [performance.now(), process.cpuUsage()];
   const more = () => total.steps < steps;
   for (let n = 0; more(); n++) {
     const world = new World(random, `w${n}`);
@@ -430,14 +433,9 @@ test(`subscribed rows match SELECT results over ${steps} random steps`, async ()
     }
     await world.close();
   }
-  const used = process.cpuUsage(cpu);
   const stats = Object.fromEntries(
     await root.rows("SELECT metric_name, metric_value FROM system.stats WHERE metric_name LIKE 'live_%'"),
   );
-  console.log(
-    `${JSON.stringify(total)} in ${((performance.now() - start) / 1000).toFixed(1)} s, ` +
-      `${((used.user + used.system) / 1000 / total.steps).toFixed(2)} ms of client time a step; ` +
-      `${JSON.stringify(stats)}`,
-  );
+  console.log(`${JSON.stringify(total)}; ${JSON.stringify(stats)}`);
   assert.ok(total.comparisons > 0 && total.resumes > 0 && total.messages > total.steps, 'too few events');
 });

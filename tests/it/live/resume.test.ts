@@ -8,7 +8,6 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy, canonical, type KeyMode } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
-import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Socket, type Message, type SubscribeOptions } from '../lib/ws.js';
 
@@ -118,16 +117,9 @@ async function check(client: Client, c: Case, points: Point[]): Promise<string[]
   );
   const wanted = (copy: Copy) =>
     selected.filter((text) => copy.floor === 0n || BigInt(JSON.parse(text)._seq) > copy.floor);
-  const wrong = () =>
-    points.filter((p) => p.copy.anomalies.length > 0 || p.copy.snapshot().join() !== wanted(p.copy).join());
-  // The final messages may still be in transit, so a client's rows count as incorrect only if they still differ from
-  // the SELECT after one second.
-  await eventually(() => {
-    if (wrong().length > 0) {
-      throw new Error('not yet');
-    }
-  }, 1000).catch(() => undefined);
-  return wrong().map((p) =>
+  const wrong = points.filter((p) => p.copy.anomalies.length > 0 || p.copy.snapshot().join() !== wanted(p.copy).join());
+  await points[0].copy.socket!.sync(); // All points share one socket.
+  return wrong.map((p) =>
     [
       `one of ${points.length} clients has ${p.copy.snapshot().join(' ')}`,
       `not ${wanted(p.copy).join(' ')}`,

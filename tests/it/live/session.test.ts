@@ -6,15 +6,17 @@ import { after, before, test } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { op, Raw } from '../lib/frames.js';
 import type { Client } from '../lib/http.js';
-import { eventually, sleep } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import type { Message } from '../lib/ws.js';
 
 const secret = 'a-secret-that-only-this-test-knows-0123456789';
 const password = 'Long-Enough-7!';
 const clock = adjustableClock();
-let aheadSeconds = 0;
-const advance = (seconds: number) => clock.set((aheadSeconds += seconds) / 3600);
+const CHECK_S = 64; // the server checks each connection at least this often
+const HEARTBEAT_S = 1800;
+const AUTH_TIMEOUT_S = 100;
 let server: Server;
 let root: Client;
 before(async () => {
@@ -22,9 +24,9 @@ before(async () => {
     env: clock.env,
     config: {
       'auth.jwt_secret': secret,
-      'websocket.auth_timeout_secs': 3,
-      'websocket.client_timeout_secs': 4,
-      'websocket.heartbeat_interval_secs': 1,
+      'websocket.auth_timeout_secs': AUTH_TIMEOUT_S,
+      'websocket.client_timeout_secs': 2 * HEARTBEAT_S,
+      'websocket.heartbeat_interval_secs': HEARTBEAT_S,
     },
   });
   root = server.root();
@@ -34,22 +36,21 @@ after(async () => {
   await server.stop();
 });
 
+async function advance(seconds: number): Promise<void> {
+  await settle(server);
+  clock.jump({ seconds });
+  await settle(server);
+}
 // Returns a token like those that the server issues, which expires after `seconds`.
 function token(user: string, seconds: number, more: Record<string, unknown> = {}): string {
-  const now = Math.floor(Date.now() / 1000) + aheadSeconds;
+  const now = Math.floor(clock.now() / 1000);
   const part = (x: unknown) => Buffer.from(JSON.stringify(x)).toString('base64url');
   const text =
     `${part({ alg: 'HS256', typ: 'JWT' })}.` +
     part({ sub: user, iss: 'kalamdb', exp: now + seconds, iat: now, role: 'user', token_type: 'access', ...more });
   return `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
 }
-// Opens an authenticated connection that keeps sending pongs, so that the heartbeat timeout does not close it.
-async function open(bearer: string): Promise<Raw> {
-  const raw = await Raw.signedIn(server.port, bearer);
-  const alive = setInterval(() => (raw.ended ? clearInterval(alive) : raw.send(op.pong, '')), 500);
-  alive.unref();
-  return raw;
-}
+const open = (bearer: string) => Raw.signedIn(server.port, bearer);
 async function assertReceivesChanges(raw: Raw, client: Client): Promise<void> {
   const id = `s${Math.random()}`;
   raw.json({ type: 'subscribe', subscription: { id, sql: 'SELECT * FROM s.t' } });
@@ -71,9 +72,9 @@ async function authenticate(raw: Raw, bearer: string): Promise<Message> {
 
 test('an expired token closes the connection with TOKEN_EXPIRED', async () => {
   const client = await server.createUser('ella');
-  const raw = await open(token('ella', 60));
+  const raw = await open(token('ella', 600));
   await assertReceivesChanges(raw, client);
-  advance(60);
+  await advance(600);
   assert.equal((await raw.message((m) => m.type === 'error')).code, 'TOKEN_EXPIRED');
   assert.match(await raw.closes([1008]), /expired/i);
   const late = await Raw.open(server.port, { Authorization: `Bearer ${token('ella', -1)}` });
@@ -93,12 +94,12 @@ test('large messages are rejected before authentication and accepted after it', 
 
 test('a newer token of the same user extends the session', async () => {
   const client = await server.createUser('nora');
-  const raw = await open(token('nora', 60));
+  const raw = await open(token('nora', 600));
   raw.json({ type: 'subscribe', subscription: { id: 'kept', sql: 'SELECT * FROM s.t' } });
   await raw.message((m) => m.type === 'subscription_ack');
   assert.equal((await authenticate(raw, token('nora', 3600))).user, 'nora');
-  advance(60); // the first token expires
-  await sleep(2500); // wait for a heartbeat, at which the server checks the session
+  await advance(600); // the first token expires
+  await raw.ping();
   assert.ok(isOpen(raw), 'the connection outlives its first token');
   await client.ok('INSERT INTO s.t VALUES (7)');
   await raw.message((m) => m.type === 'change' && m.subscription_id === 'kept');
@@ -143,7 +144,9 @@ test('a role change invalidates the old token, and a new token continues the ses
   thief.json({ type: 'authenticate', method: 'jwt', token: other.token });
   await thief.message((m) => m.type === 'auth_error');
   await thief.closes([1008]);
+  await advance(AUTH_TIMEOUT_S + CHECK_S);
   await idle.closes([1008]);
+  await raw.ping();
   assert.ok(isOpen(raw));
   raw.end();
 });
@@ -156,7 +159,8 @@ test('a new token is accepted right after a role change, before the periodic ses
     const now = await server.login('rita');
     assert.equal((await authenticate(raw, now.token)).role, role);
     await assertReceivesChanges(raw, now);
-    await sleep(1200); // the server checks sessions every second
+    await advance(CHECK_S);
+    await raw.ping();
     assert.ok(isOpen(raw));
     raw.end();
   }
@@ -207,6 +211,8 @@ test('an unresponsive peer is disconnected', async () => {
   const live = () => root.value("SELECT COUNT(*) FROM system.live WHERE user_id = 'gabi'");
   assert.equal(await live(), '1');
   raw.tcp.pause(); // the kernel still accepts data, but the client does not respond
+  await advance(HEARTBEAT_S + 1);
+  await advance(HEARTBEAT_S + 1);
   await eventually(async () => assert.equal(await live(), '0'));
   raw.tcp.resume();
   assert.equal((await raw.closeFrame()).reason, 'Heartbeat timeout');
@@ -214,5 +220,6 @@ test('an unresponsive peer is disconnected', async () => {
     raw.frames.some((f) => f.op === op.ping),
     'the server sent a ping first',
   );
+  await advance(CHECK_S);
   await eventually(() => assert.ok(raw.ended, 'the connection closes without a reply to the close frame'));
 });

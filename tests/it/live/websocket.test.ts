@@ -5,8 +5,9 @@ import { after, before } from 'node:test';
 import { readMessages } from '../../../scripts/messages.js';
 import { op, Raw } from '../lib/frames.js';
 import type { Client } from '../lib/http.js';
-import { eventually, sleep } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { startWithStoppedClock, STOPS_CLOCK } from '../lib/stopped_clock.js';
 import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
@@ -16,8 +17,6 @@ let user: Client;
 before(async () => {
   server = await Server.start({
     config: {
-      'websocket.client_timeout_secs': 4,
-      'websocket.heartbeat_interval_secs': 1,
       'security.max_ws_message_size': 4096,
     },
   });
@@ -121,18 +120,15 @@ describe('authentication', () => {
       assert.equal(query.status, 401);
     }
   });
-  test('a connection that does not authenticate times out', async () => {
-    const s = await Server.start({ config: { 'websocket.auth_timeout_secs': 1 } });
-    try {
-      const started = Date.now();
-      const raw = await Raw.open(s.port);
-      raw.json({ type: 'ping' });
-      await raw.closes([1008]);
-      assert.ok(Date.now() - started >= 900, 'not before the timeout');
-      assert.ok(raw.messages().some((m) => m.type === 'auth_error' && m.retryable === true));
-    } finally {
-      await s.stop();
-    }
+  test('a connection that does not authenticate times out', STOPS_CLOCK, async () => {
+    await using clock = await startWithStoppedClock({ config: { 'websocket.auth_timeout_secs': 10 } });
+    const raw = await Raw.open(clock.server.port);
+    raw.json({ type: 'ping' });
+    await clock.advance(9900);
+    await raw.ping(); // not before the timeout
+    await clock.advance(3000);
+    await raw.closes([1008]);
+    assert.ok(raw.messages().some((m) => m.type === 'auth_error' && m.retryable === true));
   });
   test('every message that needs a user is rejected before authentication', async () => {
     const messages: Record<string, object> = {
@@ -270,24 +266,34 @@ describe('frames', () => {
     await assertCanSubscribe(raw);
     raw.end();
   });
-  test('a JSON ping gets no response but keeps the connection open, and a silent client is disconnected', async () => {
-    const raw = await signedIn();
-    const quiet = await signedIn();
-    const before = raw.messages().length;
-    for (let i = 0; i < 6; i++) {
-      raw.json({ type: 'ping' });
-      await sleep(1000); // the six pauses together exceed the client timeout
-    }
-    assert.equal(raw.messages().length, before);
-    assert.equal(raw.ended || raw.frames.some((f) => f.op === close), false);
-    assert.ok(
-      quiet.frames.some((f) => f.op === ping),
-      'the server pings a silent client',
-    );
-    await assertCanSubscribe(raw);
-    raw.end();
-    await quiet.closes([1000]);
-  });
+  test(
+    'a JSON ping gets no response but keeps the connection open, and a silent client is disconnected',
+    STOPS_CLOCK,
+    async () => {
+      await using clock = await startWithStoppedClock({
+        config: { 'websocket.client_timeout_secs': 4, 'websocket.heartbeat_interval_secs': 1 },
+      });
+      const owner = clock.server.root();
+      await owner.all('CREATE NAMESPACE w; CREATE USER TABLE w.t (id INT PRIMARY KEY)');
+      const raw = await Raw.signedIn(clock.server.port, owner.token);
+      const quiet = await Raw.signedIn(clock.server.port, owner.token);
+      const before = raw.messages().length;
+      for (let i = 0; i < 6; i++) {
+        raw.json({ type: 'ping' });
+        await clock.advance(1000); // the six steps together exceed the client timeout
+      }
+      await raw.ping();
+      await quiet.closes([1000]);
+      assert.equal(raw.messages().length, before);
+      assert.equal(raw.ended || raw.frames.some((f) => f.op === close), false);
+      assert.ok(
+        quiet.frames.some((f) => f.op === ping),
+        'the server pings a silent client',
+      );
+      await assertCanSubscribe(raw);
+      raw.end();
+    },
+  );
   test('abrupt disconnections leave no subscriptions behind', async () => {
     const raws = await Promise.all(Array.from({ length: 30 }, () => signedIn()));
     for (const r of raws) {

@@ -71,11 +71,16 @@ describe('metric values', { concurrency: false }, () => {
     assert.equal(build.value, 1);
     assert.equal(m.get('writable'), 1);
     assert.equal(m.get('http_requests_in_progress'), 1);
-    assert.ok(m.get('process_cpu_seconds_total') > 0);
+    const ofProcess = m.families.filter(({ name }) => /^(kalamdb_)?process_/.test(name));
+    const valuesOf = (unit: string) =>
+      ofProcess.filter(({ name }) => name.endsWith(unit)).map((f) => f.samples[0]!.value);
     assert.ok(
-      m.get('process_resident_memory_bytes') > 1e6 &&
-        m.get('process_virtual_memory_bytes') > m.get('process_resident_memory_bytes'),
+      valuesOf('').every((value) => value > 0),
+      JSON.stringify(ofProcess),
     );
+    assert.equal(valuesOf('_seconds_total').length, 1);
+    const [resident, virtual] = valuesOf('_memory_bytes');
+    assert.ok(resident > 1e6 && virtual > resident);
     assert.ok(m.get('process_max_fds') > m.get('process_open_fds'));
     assert.ok(m.get('store_disk_bytes') > 0);
     await eventually(async () => {

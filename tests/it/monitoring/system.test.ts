@@ -4,9 +4,12 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
+import { hold, replaceableFaults } from '../lib/faults.js';
 import type { Client } from '../lib/http.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server, underTsan } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { describe, test } from '../lib/test.js';
 
 // Abbreviations of column types. In the lists below, ! marks NOT NULL and * marks a primary key column.
@@ -125,13 +128,16 @@ const stats = `schema_cache_size schema_registry_size total_users total_tables s
   commits_total batch_commands_max query_queue_length background_queue_length
   node_id cluster_mode cluster_id cluster_api_addr user_shards shared_shards`.split(/\s+/);
 
+const SLOW_S = 200;
+const clock = adjustableClock();
 let server: Server;
 let root: Client;
 let ann: Client;
 before(async () => {
   server = await Server.start({
+    env: { ...clock.env, ...replaceableFaults },
     config: {
-      'logging.slow_statement_ms': 300,
+      'logging.slow_statement_ms': SLOW_S * 1000,
       'logging.logs_path': 'logs',
       'logging.format': 'json',
       'logging.level': 'info',
@@ -155,6 +161,18 @@ after(async () => {
 const slow = (literal: string, n: number): string =>
   `SELECT COUNT(*) FROM s.t a, s.t b, s.t c WHERE a.id < ${n} AND b.id < 300 AND c.id < ${underTsan ? 30 : 300} ` +
   `AND a.v || b.v || c.v = '${literal}'`;
+
+/** Runs a statement that calls pg_sleep, and lets `seconds` pass meanwhile. */
+async function runFor(seconds: number, sql: string) {
+  const step = await hold(server.nodes, 'sql.sleep');
+  const reply = root.sql(sql);
+  await step.reached();
+  clock.jump({ seconds });
+  await step.release();
+  await reply;
+  await settle(server);
+  return await reply;
+}
 
 describe('columns', () => {
   for (const [relation, columns] of Object.entries(expected)) {
@@ -254,12 +272,13 @@ describe('activity', { concurrency: false }, () => {
 
   test('a slow statement is logged once, without its values', async () => {
     const secret = 'Nobody-Reads-This-7';
-    const reply = await root.sql(`${slow(secret, 150)} /* ${secret} */`);
+    const reply = await runFor(
+      SLOW_S,
+      `SELECT COUNT(*) FROM s.t a, pg_sleep(0.001) WHERE a.v <> '${secret}' /* ${secret} */`,
+    );
     assert.equal(reply.status, 'success', reply.error?.message);
     const lines = await root.objects(
-      'SELECT * FROM system.server_logs ' +
-        "WHERE target = 'slow' AND message LIKE '%FROM s.t a, s.t b, s.t c WHERE a.id < ?%ok%' OR message LIKE " +
-        "'%a.v || b.v || c.v = ?%'",
+      "SELECT * FROM system.server_logs WHERE target = 'slow' AND message LIKE '%WHERE a.v <> ?%'",
     );
     const line = lines.at(-1)!;
     assert.equal(line.level, 'WARN');
@@ -277,10 +296,9 @@ describe('activity', { concurrency: false }, () => {
   });
 
   test('a slow statement that fails is logged, and fast statements are not', async () => {
-    const begun = performance.now();
     await root.ok('SELECT 1 AS quick_statement');
-    const wasQuick = performance.now() - begun < 300;
-    await root.fail(`SET statement_timeout = 400; ${slow('y', 3000)}`);
+    const reply = await runFor(SLOW_S, `SET statement_timeout = '${SLOW_S}s'; SELECT COUNT(*) FROM pg_sleep(1000)`);
+    assert.match(reply.error!.message, /timeout/);
     const texts = (await root.rows("SELECT message FROM system.server_logs WHERE target = 'slow'")).map(
       ([m]) => m as string,
     );
@@ -288,12 +306,11 @@ describe('activity', { concurrency: false }, () => {
       texts.some((m) => /rows 0, .*: SELECT COUNT/.test(m) && !/ ok: /.test(m)),
       texts.join('\n'),
     );
-    // Any statement can be slow on a loaded machine, so its duration decides whether it belongs in the log.
     assert.deepEqual(
-      texts.filter((m) => Number(/^statement took (\d+) ms/.exec(m)?.[1]) < 300),
+      texts.filter((m) => Number(/^statement took (\d+) ms/.exec(m)?.[1]) < SLOW_S * 1000),
       [],
     );
-    assert.ok(!wasQuick || !texts.some((m) => m.includes('quick_statement')), texts.join('\n'));
+    assert.ok(!texts.some((m) => m.includes('quick_statement')), texts.join('\n'));
   });
 });
 
@@ -372,7 +389,7 @@ describe('visibility', () => {
 test("system.settings shows each setting's default and environment variable", async () => {
   const settings = new Map((await root.objects('SELECT * FROM system.settings')).map((row) => [row.name, row]));
   const slow = settings.get('logging.slow_statement_ms')!;
-  assert.deepEqual([slow.value, slow.default_value], ['300', '1000']);
+  assert.deepEqual([slow.value, slow.default_value], [`${SLOW_S * 1000}`, '1000']);
   const port = settings.get('server.port')!;
   assert.deepEqual([port.value, port.default_value, port.variable], [`${server.port}`, '8080', 'KALAMDB_SERVER_PORT']);
   assert.equal(settings.get('auth.bcrypt_cost')!.variable, null);

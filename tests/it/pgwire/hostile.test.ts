@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, afterEach, before } from 'node:test';
 import { scrape } from '../lib/metrics.js';
-import { eventually, seeded, sleep } from '../lib/random.js';
+import { eventually, long, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import {
@@ -38,7 +38,7 @@ before(async () => {
       'limits.user_memory_bytes': 32 * MIB,
       'rate_limit.max_auth_requests_per_ip_per_sec': 20,
       'performance.write_timeout': 1,
-      'postgres.auth_timeout_secs': 3,
+      ...(long && { 'postgres.auth_timeout_secs': 3 }), // for the test of incomplete startups
     },
   });
   await Promise.all([server.createUser('mallory'), server.createUser('alice')]);

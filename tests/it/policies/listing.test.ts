@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
+import { PATIENCE_MS } from '../lib/random.js';
 import { cleanEnv, cliBinary, Server } from '../lib/server.js';
 
 const MEMBER = 'room IN (SELECT room FROM s.members WHERE who = current_user_id())';
@@ -16,7 +17,7 @@ function kalam(at: Server, ...args: string[]): string {
     cwd: at.dir,
     env: cleanEnv(at.dir),
     encoding: 'utf8',
-    timeout: 25_000,
+    timeout: PATIENCE_MS,
   });
   assert.equal(r.status, 0, `kalam ${args.join(' ')}: ${r.stderr}`);
   return r.stdout;

@@ -1,6 +1,8 @@
 // Tests the privileges of sequences, and the rights of defaults, check constraints and routines that set parameters.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
+import { hold, replaceableFaults } from '../lib/faults.js';
 import type { Client } from '../lib/http.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
@@ -116,16 +118,24 @@ test('a user cannot forge a parameter over HTTP', async () => {
   assert.equal(await state(`CREATE VIEW forged AS SELECT ${call('_set_param')}`, root), '0A000');
 });
 
-test("a routine does not raise a user's timeout", async (t) => {
-  const limited = await Server.start({ config: { 'execution.statement_timeout_ms': 500 } });
-  t.after(() => limited.stop());
+test("a routine does not raise a user's timeout", async () => {
+  const clock = adjustableClock();
+  await using limited = await Server.start({
+    env: { ...clock.env, ...replaceableFaults },
+    config: { 'execution.statement_timeout_ms': 200_000, 'execution.transaction_timeout_ms': 0 },
+  });
   const bob = await limited.createUser('bob');
   await limited.root().all(`CREATE FUNCTION unlimited() RETURNS void LANGUAGE plpgsql SECURITY DEFINER
     AS $$ BEGIN SET LOCAL statement_timeout = 0; END $$; GRANT EXECUTE ON FUNCTION unlimited TO authenticated`);
-  const sql = 'BEGIN; SELECT unlimited(); SELECT pg_sleep(5); COMMIT';
+  const sql = 'BEGIN; SELECT unlimited(); SELECT pg_sleep(1000); COMMIT';
   assert.equal(await state(sql, bob), '0A000');
   const wire = await Wire.connect(limited, { user: 'bob' });
-  assert.ok((await wire.exec(sql)).includes('E 57014'));
+  const step = await hold(limited.nodes, 'sql.sleep');
+  const messages = wire.exec(sql);
+  await step.reached();
+  clock.jump({ seconds: 200 });
+  await step.release();
+  assert.ok((await messages).includes('E 57014'));
   wire.close();
 });
 

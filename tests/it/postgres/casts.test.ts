@@ -148,7 +148,7 @@ const knownDifferences: Record<string, string[]> = {
   '0x1F': ['REAL', 'DOUBLE PRECISION'],
 };
 
-test('casts from strings give the same results as in PostgreSQL', { skip: missing, timeout: 300_000 }, async () => {
+test('casts from strings give the same results as in PostgreSQL', { skip: missing }, async () => {
   const pg = await postgres.connect();
   const clients = servers.map((s) => asSecond(s.root()));
   const quoted = (text: string) => `'${text.replace(/'/g, "''")}'`;

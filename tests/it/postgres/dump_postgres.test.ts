@@ -4,6 +4,7 @@ import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { Postgres, pgBin } from '../lib/pg.js';
+import { PATIENCE_MS } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 
 const skip = Postgres.missing();
@@ -14,7 +15,7 @@ before(async () => {
 after(() => server.stop());
 
 const run = (program: string, ...args: string[]) =>
-  spawnSync(program, args, { cwd: server.dir, env: cleanEnv(server.dir), encoding: 'utf8', timeout: 25_000 });
+  spawnSync(program, args, { cwd: server.dir, env: cleanEnv(server.dir), encoding: 'utf8', timeout: PATIENCE_MS });
 
 const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
   CREATE TABLE all_types (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), small SMALLINT, price DECIMAL(38, 10),

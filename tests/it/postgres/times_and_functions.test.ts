@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { Postgres } from '../lib/pg.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
@@ -126,7 +127,21 @@ describe('times and functions', { skip: Postgres.missing() }, () => {
   });
 
   test('a sleep lasts, and ends at the timeout', async () => {
-    assert.equal(await ours.value("SELECT clock_timestamp() - now() >= '50 ms' FROM pg_sleep(0.05)"), 't');
+    const clock = adjustableClock();
+    const config = { 'execution.statement_timeout_ms': 0, 'execution.transaction_timeout_ms': 0 };
+    await using own = await Server.start({ config, env: clock.env });
+    const wire = await Wire.connect(own, { user: 'token', password: own.root().token });
+    let hasEnded = false;
+    const lasted = wire
+      .value("SELECT clock_timestamp() - now() >= '1000 s' FROM pg_sleep(1000)")
+      .finally(() => (hasEnded = true));
+    await eventually(() => {
+      clock.jump({ seconds: 100 });
+      assert.ok(hasEnded, 'the sleep does not end');
+    });
+    assert.equal(await lasted, 't');
+    wire.close();
+
     await ours.rows("SET statement_timeout = '50ms'");
     assert.ok((await ours.exec('SELECT pg_sleep(1000)')).includes('E 57014'));
     await ours.rows('RESET statement_timeout');

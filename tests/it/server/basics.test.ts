@@ -4,12 +4,17 @@ import { spawn, spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
-import { eventually } from '../lib/random.js';
+import { eventually, PATIENCE_MS } from '../lib/random.js';
 import { Server, cleanEnv, makeTempDir, serverBinary, toToml, type Config } from '../lib/server.js';
 import { Socket } from '../lib/ws.js';
 
 function run(args: string[], env: Record<string, string> = {}, dir = makeTempDir()) {
-  const r = spawnSync(serverBinary, args, { cwd: dir, env: cleanEnv(dir, env), encoding: 'utf8', timeout: 10_000 });
+  const r = spawnSync(serverBinary, args, {
+    cwd: dir,
+    env: cleanEnv(dir, env),
+    encoding: 'utf8',
+    timeout: PATIENCE_MS,
+  });
   return { status: r.status, out: r.stdout, err: r.stderr };
 }
 function withConfig(config: Config | string, env: Record<string, string> = {}) {

@@ -5,6 +5,7 @@ import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, checkData, jobOf } from '../lib/cold.js';
 import { copyByBackup, copyByDump } from '../lib/copies.js';
 import { awaitRuns, CREATE_STARTS, deactivate, inTwoHours, problemsOf, schedule, SLOW_COMMAND } from '../lib/cron.js';
+import { hold, replaceableFaults } from '../lib/faults.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { createProject } from '../lib/project.js';
@@ -111,7 +112,7 @@ describe('jobs', { concurrency: true }, () => {
 
   test('several statements form one transaction, and can set the timeout', async () => {
     const atomic = await schedule(root, 'atomic', "INSERT INTO log VALUES ('atomic'); SELECT 1 / 0;");
-    const slow = await schedule(root, 'slow', "SET statement_timeout = '50ms'; SELECT 1; SELECT pg_sleep(20)");
+    const slow = await schedule(root, 'slow', "SET statement_timeout = '50ms'; SELECT 1; SELECT pg_sleep(1000)");
     const ddl = await schedule(root, 'ddl', 'CREATE TABLE scratch (n INT); DROP TABLE scratch');
     assert.match(await awaitRuns(root, atomic, 'failed'), /division by zero/);
     assert.deepEqual(await root.rows("SELECT 1 FROM log WHERE name = 'atomic'"), []);
@@ -121,7 +122,14 @@ describe('jobs', { concurrency: true }, () => {
   });
 
   test('a job does not overlap itself', async () => {
-    const job = await schedule(root, 'overlap', 'SELECT pg_sleep(1.3)');
+    await using own = await Server.start({ env: replaceableFaults });
+    const root = own.root();
+    await root.ok('CREATE EXTENSION pg_cron');
+    const step = await hold(own.nodes, 'sql.sleep');
+    const job = await schedule(root, 'overlap', 'SELECT pg_sleep(0.001)');
+    await step.reached();
+    await awaitRuns(root, await schedule(root, 'control', 'SELECT 1'), 'succeeded', 2); // the first job was due again
+    await step.release();
     await awaitRuns(root, job, 'succeeded', 2);
     await deactivate(root, job);
     const overlaps = `SELECT 1 FROM cron.job_run_details a JOIN cron.job_run_details b USING (jobid)

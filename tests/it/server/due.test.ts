@@ -10,9 +10,8 @@ import { eventually } from '../lib/random.js';
 import { type Config, makeStorageDir, Server } from '../lib/server.js';
 import { describe, longIf, test } from '../lib/test.js';
 
-const patience = 30_000;
 const until = (read: () => Promise<unknown>, expected: unknown) =>
-  eventually(async () => assert.deepEqual(await read(), expected), patience);
+  eventually(async () => assert.deepEqual(await read(), expected));
 const archived = async (client: Client, table: string) =>
   Number((await client.objects(`SHOW STATS FOR TABLE ${table}`))[0].cold_rows);
 const tombstones = async (client: Client) => Number(await client.value('SELECT count(*) FROM d.hot WHERE _deleted'));
@@ -86,7 +85,7 @@ describe('the due list', { concurrency: true }, () => {
     await untilDone(server);
     server.configure({ 'flush.check_interval_seconds': 0 });
     await restart('due.scan:1+');
-    await eventually(async () => assert.match(server.log(), /could not schedule the background work/), patience);
+    await eventually(async () => assert.match(server.log(), /could not schedule the background work/));
     await server.root().ok('INSERT INTO d.aged VALUES (2)');
     server.configure({ 'flush.check_interval_seconds': 1 });
     await restart();

@@ -4,6 +4,7 @@ import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, readFileSync, readdirSync, readlinkSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
+import { PATIENCE_MS } from '../lib/random.js';
 import { build, cleanEnv, isSanitized, makeTempDir } from '../lib/server.js';
 import { longIf, test } from '../lib/test.js';
 
@@ -12,7 +13,13 @@ const host = join(build, 'tests/embedding-host');
 const library = join(build, 'lib/libkalamdb.so');
 
 function run(program: string, args: string[], cwd = makeTempDir()): string {
-  return execFileSync(program, args, { cwd, env: cleanEnv(cwd), encoding: 'utf8', stdio: 'pipe', timeout: 180_000 });
+  return execFileSync(program, args, {
+    cwd,
+    env: cleanEnv(cwd),
+    encoding: 'utf8',
+    stdio: 'pipe',
+    timeout: PATIENCE_MS,
+  });
 }
 
 for (const [scenario, title] of Object.entries({

@@ -5,6 +5,7 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync }
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { verifyBackup } from '../lib/cold.js';
+import { PATIENCE_MS } from '../lib/random.js';
 import { build, cleanEnv, Server, serverBinary } from '../lib/server.js';
 
 /** Returns the name, size and change time of a directory and of everything below it. */
@@ -23,7 +24,7 @@ function assertRejected(server: Server, message: RegExp): void {
       cwd: server.dir,
       env: cleanEnv(server.dir, {}),
       encoding: 'utf8',
-      timeout: 30_000,
+      timeout: PATIENCE_MS,
     });
     assert.equal(status, 1);
     assert.match(stderr, message);

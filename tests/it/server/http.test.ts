@@ -3,10 +3,13 @@ import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
 import { request } from 'node:http';
 import { connect } from 'node:net';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { assertBodyDescribed } from '../lib/described.js';
 import { Client } from '../lib/http.js';
 import { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
+import { startWithStoppedClock, STOPS_CLOCK } from '../lib/stopped_clock.js';
+import { describe, test } from '../lib/test.js';
 
 const secret = 'a-secret-that-only-this-test-knows-0123456789';
 let server: Server;
@@ -250,22 +253,17 @@ describe('errors of /v1/api/sql', () => {
       await small.stop();
     }
   });
-  test('queries over the rate limit return 429', async () => {
-    const slow = await Server.start({ config: { 'rate_limit.max_queries_per_sec': 5 } });
-    try {
-      for (const backend of [slow.root(), await slow.createUser('backend', 'service')]) {
-        await Promise.all(Array.from({ length: 40 }, () => backend.ok('SELECT 1')));
-      }
-      const r = await slow.createUser('hasty');
-      const start = performance.now();
-      const replies = await Promise.all(Array.from({ length: 40 }, () => r.sql('SELECT 1')));
-      const refilled = 5 * Math.floor((performance.now() - start) / 1000);
-      const limited = replies.filter((x) => x.http === 429);
-      assert.ok(limited.length >= 25 - refilled && limited.length < 40, `${limited.length} of 40 rejected`);
-      assert.equal(limited[0].error!.code, 'RATE_LIMIT_EXCEEDED');
-    } finally {
-      await slow.stop();
+  test('queries over the rate limit return 429', STOPS_CLOCK, async () => {
+    await using clock = await startWithStoppedClock({ config: { 'rate_limit.max_queries_per_sec': 5 } });
+    const slow = clock.server;
+    for (const backend of [slow.root(), await slow.createUser('backend', 'service')]) {
+      await Promise.all(Array.from({ length: 40 }, () => backend.ok('SELECT 1')));
     }
+    const r = await slow.createUser('hasty');
+    const replies = await Promise.all(Array.from({ length: 40 }, () => r.sql('SELECT 1')));
+    const limited = replies.filter((x) => x.http === 429);
+    assert.ok(limited.length >= 25 && limited.length < 40, `${limited.length} of 40 rejected`);
+    assert.equal(limited[0].error!.code, 'RATE_LIMIT_EXCEEDED');
   });
 });
 
@@ -515,8 +513,7 @@ describe('routes', () => {
         },
       );
       r.on('error', fail);
-      r.write('{"sql":"SEL');
-      setTimeout(() => r.end('ECT 5"}'), 30);
+      r.write('{"sql":"SEL', () => settle(server).then(() => r.end('ECT 5"}'), fail));
     });
     assert.deepEqual(JSON.parse(reply).results[0].rows, [[5]]);
     const body = '{"sql":"SELECT 6"}';
@@ -844,26 +841,20 @@ describe('auth routes', () => {
       await s.stop();
     }
   });
-  test('logins over the rate limit return 429', async () => {
-    const s = await Server.start({ config: { 'rate_limit.max_auth_requests_per_ip_per_sec': 3 } });
-    try {
-      const start = performance.now();
-      const replies = await Promise.all(
-        Array.from({ length: 15 }, () =>
-          fetch(`${s.url}/v1/api/auth/login`, {
-            method: 'POST',
-            headers: { 'content-type': 'application/json' },
-            body: '{"user":"x","password":"y"}',
-          }),
-        ),
-      );
-      const limited = replies.filter((r) => r.status === 429);
-      const refilled = 3 * Math.floor((performance.now() - start) / 1000);
-      assert.ok(limited.length >= 6 - refilled, String(limited.length));
-      assert.equal(((await limited[0].json()) as any).error, 'rate_limited');
-    } finally {
-      await s.stop();
-    }
+  test('logins over the rate limit return 429', STOPS_CLOCK, async () => {
+    await using clock = await startWithStoppedClock({ config: { 'rate_limit.max_auth_requests_per_ip_per_sec': 3 } });
+    const replies = await Promise.all(
+      Array.from({ length: 15 }, () =>
+        fetch(`${clock.server.url}/v1/api/auth/login`, {
+          method: 'POST',
+          headers: { 'content-type': 'application/json' },
+          body: '{"user":"x","password":"y"}',
+        }),
+      ),
+    );
+    const limited = replies.filter((r) => r.status === 429);
+    assert.ok(limited.length >= 6, String(limited.length));
+    assert.equal(((await limited[0].json()) as any).error, 'rate_limited');
   });
 });
 

@@ -9,6 +9,7 @@ import { connect as connectTls } from 'node:tls';
 import { createCertificate } from '../lib/certificate.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { describe, test } from '../lib/test.js';
 
 const { cert, key } = createCertificate();
@@ -179,8 +180,8 @@ for (const scheme of ['http', 'https']) {
       const socket = open();
       const chunks = `0A;x="1"\r\n${BODY.slice(0, 10)}\r\n8\r\n${BODY.slice(10)}\r\n0\r\nA: 1\r\nB: 2\r\n\r\n`;
       for (const byte of post(`Empty:\r\nX-REQUEST-ID: \tabc \r\n${CHUNKED}\r\nConnection: close`, chunks)) {
-        socket.write(byte);
-        await sleep(1); // lets the server read the byte on its own
+        await new Promise((sent) => socket.write(byte, sent));
+        await settle(server); // lets the server read the byte on its own
       }
       assert.match(await readAll(socket), /^HTTP\/1.1 200 .*x-request-id: abc\r\n.*"rows":\[\[1\]\]/s);
     });
@@ -194,7 +195,8 @@ for (const scheme of ['http', 'https']) {
           .map((id) => sized(`{"sql":"SELECT ${id}, repeat('x', ${width(id)})"${' '.repeat((id % 3) * 50_000)}}`))
           .join('') + LAST,
       );
-      await sleep(200); // lets the responses fill the socket
+      await once(socket, 'readable');
+      await settle(server); // lets the responses fill the socket
       const rows = [...(await readAll(socket)).matchAll(/"rows":\[\[(\d+),"(x*)"/g)];
       assert.deepEqual(
         rows.map((row) => [Number(row[1]), row[2].length]),

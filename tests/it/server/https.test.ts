@@ -12,23 +12,23 @@ import { openBrowser } from '../../../sdk/test/lib/browser.js';
 import { createCertificate } from '../lib/certificate.js';
 import type { Client } from '../lib/http.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
+import { startWithStoppedClock, STOPS_CLOCK } from '../lib/stopped_clock.js';
 import { test } from '../lib/test.js';
 import { PASSWORD, remoteAddress, startup, Wire } from '../lib/wire.js';
 
 const { cert, key } = createCertificate();
 const remote = { skip: remoteAddress ? false : 'this machine has no address but loopback' };
+const config = {
+  'server.tls_cert': cert,
+  'server.tls_key': key,
+  'server.require_tls': true,
+  'rate_limit.enable_connection_protection': true,
+  'rate_limit.max_requests_per_ip_per_sec': 10,
+};
 let server: Server, ann: Client, url: string;
 before(async () => {
-  server = await Server.start({
-    config: {
-      'server.tls_cert': cert,
-      'server.tls_key': key,
-      'server.require_tls': true,
-      'rate_limit.enable_connection_protection': true,
-      'rate_limit.max_requests_per_ip_per_sec': 10,
-    },
-    env: { OPENSSL_CONF: '/dev/null' },
-  }); // the machine's configuration could hide an unsafe default
+  // The machine's OpenSSL configuration could hide an unsafe default.
+  server = await Server.start({ config, env: { OPENSSL_CONF: '/dev/null' } });
   url = `https://localhost:${server.port}`;
   await server.root().all("CREATE NAMESPACE n; CREATE TABLE n.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
   ann = await server.createUser('ann');
@@ -41,9 +41,9 @@ async function run(program: string, ...args: string[]): Promise<string> {
 }
 const curl = (...args: string[]) => run('curl', '-4', '--silent', '--show-error', '-i', '--cacert', cert, ...args);
 
-async function handshake(options: ConnectionOptions, localAddress?: string): Promise<TLSSocket> {
+async function handshake(options: ConnectionOptions, localAddress?: string, { port } = server): Promise<TLSSocket> {
   const socket = connect({
-    socket: connectTcp({ host: '127.0.0.1', port: server.port, localAddress }),
+    socket: connectTcp({ host: '127.0.0.1', port, localAddress }),
     servername: 'localhost',
     ca: readFileSync(cert),
     ...options,
@@ -71,7 +71,6 @@ test('psql and kalam verify the same certificate', async () => {
 
 test('Chromium loads the console, and receives a large live event over WSS', {
   list: 'test-long',
-  timeout: 60_000,
 }, async (t) => {
   const browser = await openBrowser();
   t.after(() => browser.close());
@@ -140,11 +139,11 @@ test('server.require_tls rejects unencrypted clients on other machines, except f
   await assert.rejects(Wire.connect(server, { user: 'ann', from: remoteAddress }), /28000 this server requires TLS/);
 });
 
-test('handshakes from one address are rate limited', remote, async () => {
-  const start = performance.now();
+test('handshakes from one address are rate limited', { ...remote, ...STOPS_CLOCK }, async () => {
+  await using clock = await startWithStoppedClock({ config });
   const results = await Promise.allSettled(
-    Array.from({ length: 80 }, async () => (await handshake({}, remoteAddress)).destroy()),
+    Array.from({ length: 80 }, async () => (await handshake({}, remoteAddress, clock.server)).destroy()),
   );
   const accepted = results.filter((result) => result.status === 'fulfilled').length;
-  assert.ok(accepted > 0 && accepted <= 20 + (performance.now() - start) / 100, `${accepted} were accepted`);
+  assert.ok(accepted > 0 && accepted <= 20, `${accepted} were accepted`);
 });

@@ -3,10 +3,11 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { request, type IncomingMessage } from 'node:http';
-import { test } from 'node:test';
 import type { Client } from '../lib/http.js';
-import { eventually, scaled, seeded, sleep } from '../lib/random.js';
+import { backOff, eventually, jitter, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { startWithStoppedClock, STOPS_CLOCK } from '../lib/stopped_clock.js';
+import { test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 test('the server shuts down cleanly under any load', async () => {
@@ -34,13 +35,13 @@ test('the server shuts down cleanly under any load', async () => {
     let on = true;
     const clients = statements.map(async (statement) => {
       while (on) {
-        await root.sql(statement()).catch(() => sleep(1)); // the server is down; avoid a busy loop
+        await root.sql(statement()).catch(() => backOff()); // the server is down
       }
     });
     const socket = await Socket.open(root);
     socket.subscribe('rows', 'SELECT * FROM s.t', {});
     socket.subscribe('groups', 'SELECT n, count(*) FROM s.t GROUP BY n', {});
-    await sleep(random.int(300));
+    await jitter(random, 300);
     try {
       await server.stop();
     } finally {
@@ -66,8 +67,9 @@ async function postHalf(client: Client, path: string, type: string, begin: strin
   return [response.statusCode!, text];
 }
 
-test('pending requests get status 503 at shutdown', async () => {
-  const server = await Server.start();
+test('pending requests get status 503 at shutdown', STOPS_CLOCK, async () => {
+  await using clock = await startWithStoppedClock();
+  const { server } = clock;
   const root = server.root();
   await root.all(`CREATE NAMESPACE s; CREATE TOPIC s.news; CREATE TABLE s.t (id BIGINT PRIMARY KEY, f FILE);
     INSERT INTO s.t SELECT i, NULL FROM generate_series(1, 5000) AS g(i)`);
@@ -95,15 +97,20 @@ test('pending requests get status 503 at shutdown', async () => {
   await eventually(async () =>
     assert.match(await (await fetch(`${server.url}/metrics`)).text(), /http_requests_in_progress 6\n/),
   );
+  assert.notDeepEqual(server.threads('jobs'), []);
   const stopped = server.stop();
-  const begun = Date.now();
+  await eventually(() => assert.deepEqual(server.threads('jobs'), [], 'the engine is not stopping'));
+
+  // The server waits ten seconds for the remaining requests, but a long poll notices the shutdown within a second.
+  clock.jump(2000);
   assert.match(String((await pending.poll)[1]), /shutting down/);
-  assert.ok(Date.now() - begun < 8000, 'a long poll is answered without waiting for the grace period');
-  // During shutdown, the server waits ten seconds for the remaining requests. Suspend the process meanwhile, so that
-  // its endless statements use no CPU time.
-  process.kill(server.pid, 'SIGSTOP');
-  await sleep(9000); // most of the ten-second shutdown grace period
-  process.kill(server.pid, 'SIGCONT');
+  let isAnswered = false;
+  void Promise.allSettled(Object.values(pending)).then(() => (isAnswered = true));
+  await eventually(() => {
+    clock.jump(2000);
+    assert.ok(isAnswered, 'the grace period does not end');
+  });
+  clock.resume();
   await stopped;
   for (const [kind, response] of Object.entries(pending)) {
     const [status, text] = await response;

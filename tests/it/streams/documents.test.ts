@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
-import { eventually, sleep } from '../lib/random.js';
+import { untilPending } from '../lib/metrics.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { hasMovingShards, type Options, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
@@ -150,7 +151,7 @@ test('policies and privileges of the row protect its document', async () => {
   await copy();
 
   const waiting = theirs.read(offset);
-  await sleep(50); // lets the read begin to wait; the result is the same if it has not
+  await untilPending(server, 1);
   await ada.ok('UPDATE d.team SET reader = NULL WHERE id = 1');
   await mine.append('b');
   assert.equal(await waiting, 404);

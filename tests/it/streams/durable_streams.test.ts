@@ -8,7 +8,7 @@ import { adjustableClock } from '../lib/clock.js';
 import { checkData } from '../lib/cold.js';
 import { CLOSE, JSON_TYPE, producer, Streams, type EventReader } from '../lib/durable.js';
 import type { Client } from '../lib/http.js';
-import { eventually, scaled, seeded } from '../lib/random.js';
+import { eventually, jitter, scaled, seeded } from '../lib/random.js';
 import { Server, type StartOptions } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
@@ -338,7 +338,7 @@ describe('streams of users and agents', () => {
           .resume();
         const hangUp = () => (random.chance(0.5) ? socket.destroy() : socket.resetAndDestroy());
         socket.write(`${target} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer ${zoe.token}\r\n${more}`, () =>
-          setTimeout(hangUp, random.int(8)),
+          jitter(random, 7).then(hangUp),
         ); // disconnect at a random point during the request
       });
     for (let i = 0; i < scaled(30); i++) {

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { FakeProvider } from '../lib/providers.js';
 import { eventually } from '../lib/random.js';
 import { becomes, openSocket } from '../lib/realtime.js';
-import { Server } from '../lib/server.js';
+import { startWithStoppedClock, STOPS_CLOCK } from '../lib/stopped_clock.js';
 import { publishableKey, supabaseConfig } from '../lib/supabase.js';
 import { deployments } from '../lib/supabase_auth.js';
 import { test } from '../lib/test.js';
@@ -15,9 +15,12 @@ const eventsOf = (socket: Socket, event: string) => socket.messages.filter((m) =
 for (const name of Object.keys(deployments)) {
   test(
     `channels start when their tokens arrive: ${name}`,
-    name === 'one server' ? {} : { list: 'test-long' },
+    name === 'one server' ? STOPS_CLOCK : { list: 'test-long' },
     async () => {
-      const nodes = await deployments[name]({ ...supabaseConfig, 'supabase.user_sql': true });
+      // A channel waits only two seconds for its token, so the clock is stopped where that is possible.
+      const config = { ...supabaseConfig, 'supabase.user_sql': true };
+      const clock = name === 'one server' ? await startWithStoppedClock({ config }) : undefined;
+      const nodes = clock ? [clock.server] : await deployments[name](config);
       try {
         await nodes[0].root().ok('CREATE USER TABLE notes (id INT PRIMARY KEY)');
         await eventually(() => nodes[0].root().ok('SELECT * FROM dba.realtime_presences'));
@@ -43,18 +46,18 @@ for (const name of Object.keys(deployments)) {
           socket.ws.terminate();
         }
       } finally {
+        clock?.resume();
         await Promise.all(nodes.map((node) => node.stop()));
       }
     },
   );
 }
 
-test("an early presence waits for the token's identity provider", async (t) => {
+test("an early presence waits for the token's identity provider", STOPS_CLOCK, async () => {
   const provider = await FakeProvider.start();
   const settings = { ...provider.settings('one'), 'oauth.providers.one.uuid_ids': true };
-  const server = await Server.start({ config: { ...supabaseConfig, ...settings } });
-  t.after(() => server.stop());
-  const socket = await openSocket(server);
+  await using clock = await startWithStoppedClock({ config: { ...supabaseConfig, ...settings } });
+  const socket = await openSocket(clock.server);
   socket.send('phx_join', {});
   const tracked = socket.send('presence', { event: 'track', payload: { at: 'home' } });
   socket.send('access_token', { access_token: provider.token('ada') });
@@ -62,31 +65,32 @@ test("an early presence waits for the token's identity provider", async (t) => {
   socket.ws.terminate();
 });
 
-test('a channel without a valid token learns, sends and receives nothing', async () => {
-  const server = await Server.start({ config: { ...supabaseConfig, 'websocket.auth_timeout_secs': 3 } });
-  try {
-    await server.root().all(`CREATE TABLE posts (id INT PRIMARY KEY); CREATE POLICY everyone ON posts USING (true)`);
-    const { token } = await server.createUser('ada');
-    const [member, visitor] = [await openSocket(server), await openSocket(server)];
-    await member.subscribe(token, 'posts');
-    const closed = once(visitor.ws, 'close');
+test('a channel without a valid token learns, sends and receives nothing', STOPS_CLOCK, async () => {
+  await using clock = await startWithStoppedClock({ config: { ...supabaseConfig, 'websocket.auth_timeout_secs': 4 } });
+  const { server } = clock;
+  await server.root().all(`CREATE TABLE posts (id INT PRIMARY KEY); CREATE POLICY everyone ON posts USING (true)`);
+  const { token } = await server.createUser('ada');
+  const [member, visitor] = [await openSocket(server), await openSocket(server)];
+  await member.subscribe(token, 'posts');
+  const closed = once(visitor.ws, 'close');
 
-    assert.equal((await visitor.subscribe(undefined, 'posts')).status, 'ok');
-    assert.equal((await visitor.subscribe(undefined, 'missing', 'other')).status, 'ok');
-    visitor.send('broadcast', { event: 'hello', payload: {} });
-    visitor.send('access_token', { access_token: publishableKey });
-    const large = visitor.send('broadcast', { event: 'hello', payload: 'x'.repeat(16200) });
-    assert.match((await visitor.find('ref', large)).response.reason, /role anon/);
-    member.send('broadcast', { event: 'hello', payload: {} });
-    await server.root().ok('INSERT INTO posts VALUES (1)');
+  assert.equal((await visitor.subscribe(undefined, 'posts')).status, 'ok');
+  assert.equal((await visitor.subscribe(undefined, 'missing', 'other')).status, 'ok');
+  visitor.send('broadcast', { event: 'hello', payload: {} });
+  visitor.send('access_token', { access_token: publishableKey });
+  const large = visitor.send('broadcast', { event: 'hello', payload: 'x'.repeat(16200) });
+  assert.match((await visitor.find('ref', large)).response.reason, /role anon/);
+  member.send('broadcast', { event: 'hello', payload: {} });
+  await server.root().ok('INSERT INTO posts VALUES (1)');
 
-    visitor.send('access_token', { access_token: 'forged' }, 'other');
-    await becomes(() => eventsOf(visitor, 'phx_error').map((m) => m.topic), ['realtime:other', 'realtime:room']);
-    await closed;
-    assert.deepEqual(new Set(visitor.messages.map((m) => m.event)), new Set(['phx_reply', 'phx_error']));
-    assert.deepEqual([member.ids(), eventsOf(member, 'broadcast')], [[1], []]);
-    member.ws.terminate();
-  } finally {
-    await server.stop();
-  }
+  visitor.send('access_token', { access_token: 'forged' }, 'other');
+  await becomes(() => eventsOf(visitor, 'phx_error').map((m) => m.topic), ['realtime:other']);
+  await becomes(() => member.ids(), [1]);
+  await clock.advance(2010); // the time for which a channel waits for a token
+  await becomes(() => eventsOf(visitor, 'phx_error').map((m) => m.topic), ['realtime:other', 'realtime:room']);
+  await clock.advance(5000);
+  await closed;
+  assert.deepEqual(new Set(visitor.messages.map((m) => m.event)), new Set(['phx_reply', 'phx_error']));
+  assert.deepEqual([member.ids(), eventsOf(member, 'broadcast')], [[1], []]);
+  member.ws.terminate();
 });

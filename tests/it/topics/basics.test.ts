@@ -4,15 +4,19 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { after, before } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import type { Client } from '../lib/http.js';
+import { untilPending } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { startWithStoppedClock, STOPS_CLOCK } from '../lib/stopped_clock.js';
 import { test } from '../lib/test.js';
 
+const clock = adjustableClock();
 let server: Server;
 let root: Client;
 before(async () => {
-  server = await Server.start({});
+  server = await Server.start({ env: clock.env });
   root = server.root();
   await root.message('CREATE NAMESPACE chat');
   await root.message(
@@ -122,24 +126,25 @@ interface ConsumeResponse {
   next_offset: number;
   has_more: boolean;
 }
-const call = async (endpoint: string, body: object) => {
-  const reply = await root.post(`/v1/api/topics/${endpoint}`, body);
+const call = async (endpoint: string, body: object, as = root) => {
+  const reply = await as.post(`/v1/api/topics/${endpoint}`, body);
   return { status: reply.status, body: (await reply.json()) as ConsumeResponse & Record<string, unknown> };
 };
 const text = (m: Message) => Buffer.from(m.payload, 'base64').toString();
 
 test('a message that reaches max_deliveries becomes a dead letter, even without a consumer', async () => {
   await root.all(`CREATE TOPIC chat.dead; CREATE TOPIC chat.fragile
-    WITH (visibility_timeout_seconds = 1, max_deliveries = 1, dead_letter = 'chat.dead');
+    WITH (visibility_timeout_seconds = 3600, max_deliveries = 1, dead_letter = 'chat.dead');
     PUBLISH TO chat.fragile KEY 'k' VALUE '{"n":1}'`);
-  const begun = performance.now();
   assert.equal((await root.objects("CONSUME FROM chat.fragile GROUP 'g' FROM EARLIEST")).length, 1);
+  await clock.advance({ minutes: 57 }, server);
+  assert.deepEqual(await root.rows('CONSUME FROM chat.dead FROM EARLIEST'), [], 'the lease has not expired');
+  await clock.advance({ minutes: 3 }, server);
   const [dead] = await eventually(async () => {
     const found = await root.objects('CONSUME FROM chat.dead FROM EARLIEST');
     assert.equal(found.length, 1);
     return found;
   });
-  assert.ok(performance.now() - begun >= 1000, 'the message became a dead letter before its lease expired');
   assert.equal(dead.key, 'k');
   assert.deepEqual(JSON.parse(dead.payload as string), {
     topic_id: 'chat.fragile',
@@ -189,58 +194,65 @@ test('a message that always fails becomes a dead letter, even across a restart',
 });
 
 test('an HTTP consumer waits for the commit that publishes a message', { singleGroup: 'topic order' }, async () => {
+  await using stopped = await startWithStoppedClock(); // Only the commit can end the wait.
+  const root = stopped.server.root();
+  await root.all('CREATE NAMESPACE chat; CREATE USER TABLE chat.messages (id BIGINT PRIMARY KEY, content TEXT)');
   await root.message('CREATE TOPIC chat.http');
   await root.message("ALTER TOPIC chat.http ADD SOURCE chat.messages ON INSERT WITH (payload = 'key')");
   const poll = (timeout_seconds = 0) =>
-    call('consume', { topic_id: 'chat.http', group_id: 'h', start: 'Earliest', limit: 10, timeout_seconds });
+    call('consume', { topic_id: 'chat.http', group_id: 'h', start: 'Earliest', limit: 10, timeout_seconds }, root);
   assert.deepEqual((await poll()).body, { messages: [], next_offset: 0, partition_id: 0, has_more: false });
-  const begun = Date.now();
   const waiting = poll(15);
-  const early = await Promise.race([waiting, new Promise((done) => setTimeout(done, 200, 'nothing yet'))]);
-  assert.equal(early, 'nothing yet');
+  await untilPending(stopped.server, 1);
   await root.ok('INSERT INTO chat.messages (id, content) VALUES (77, $1)', ['x']);
   const { messages, next_offset } = (await waiting).body;
-  assert.ok(Date.now() - begun < 10_000, 'woken by the commit');
   assert.deepEqual(
     messages.map((m) => [m.offset, text(m), m.op, m.user]),
     [[0, '{"id":"77"}', 'Insert', 'root']],
   );
   assert.equal(next_offset, 1);
   const back = { topic_id: 'chat.http', group_id: 'h', offset: 0 };
-  assert.equal((await call('nack', back)).status, 200);
+  assert.equal((await call('nack', back, root)).status, 200);
   assert.equal((await poll(5)).body.messages[0].delivery_count, 2);
   const acked = { success: true, acknowledged_offset: 0 };
   const ack = { topic_id: 'chat.http', group_id: 'h', partition_id: 0, upto_offset: 0 };
-  assert.deepEqual((await call('ack', ack)).body, acked);
-  assert.deepEqual((await call('ack', ack)).body, acked, 'a repeated ack succeeds');
-  assert.deepEqual((await call('publish', { topic_id: 'chat.http', key: 'k', value: 'hi' })).body, {
+  assert.deepEqual((await call('ack', ack, root)).body, acked);
+  assert.deepEqual((await call('ack', ack, root)).body, acked, 'a repeated ack succeeds');
+  assert.deepEqual((await call('publish', { topic_id: 'chat.http', key: 'k', value: 'hi' }, root)).body, {
     partition_id: 0,
     offset: 1,
   });
 });
 
-test('a consumer without an explicit timeout waits for two seconds', async () => {
-  await root.message('CREATE TOPIC chat.idle');
-  const begun = Date.now();
-  await call('consume', { topic_id: 'chat.idle', group_id: 'g' });
-  const ms = Date.now() - begun;
-  assert.ok(ms > 1900 && ms < 15_000, `${ms} ms`);
+test('a poll ends after two seconds by default, or when its topic is dropped', STOPS_CLOCK, async () => {
+  await using stopped = await startWithStoppedClock();
+  const owner = stopped.server.root();
+  await owner.all('CREATE NAMESPACE chat; CREATE TOPIC chat.idle');
+  const poll = () => call('consume', { topic_id: 'chat.idle', group_id: 'g' }, owner);
+
+  const idle = poll();
+  await untilPending(stopped.server, 1);
+  await stopped.advance(1990);
+  await untilPending(stopped.server, 1);
+  await stopped.advance(20);
+  assert.deepEqual((await idle).body.messages, []);
+
+  const dropped = poll();
+  await untilPending(stopped.server, 1);
+  await owner.message('DROP TOPIC chat.idle');
+  const reply = await dropped;
+  assert.deepEqual([reply.status, reply.body.code], [404, 'NOT_FOUND']);
 });
 
-test('a topic that is dropped during a poll, and invalid HTTP requests, return errors', async () => {
-  await root.message('CREATE TOPIC chat.gone');
-  const waiting = call('consume', { topic_id: 'chat.gone', group_id: 'g', timeout_seconds: 15 });
-  await new Promise((done) => setTimeout(done, 200)); // lets the consumer start waiting; this is not observable
-  await root.message('DROP TOPIC chat.gone');
-  const reply = await waiting;
-  assert.deepEqual([reply.status, reply.body.code], [404, 'NOT_FOUND']);
+test('invalid HTTP requests return errors', async () => {
+  await root.all("CREATE TOPIC chat.http; CONSUME FROM chat.http GROUP 'h' FROM EARLIEST");
   const wrong: [string, object | string, number][] = [
     ['consume', { topic_id: 'chat.nowhere', group_id: 'g' }, 404],
     ['consume', { topic_id: 'chat.http', group_id: 'g', start: 'Yesterday' }, 400],
     ['consume', { topic_id: 'chat.http', group_id: 'g', limit: 100_000 }, 400],
     ['consume', { topic_id: 'chat.http' }, 400],
     ['consume', '{', 400],
-    ['consume', { topic_id: 'chat.http', group_id: 'g', timeout: 5 }, 400], // the correct name is timeout_seconds
+    ['consume', '{"topic_id": "chat.http", "group_id": "g", "timeout": 5}', 400], // the correct name is timeout_seconds
     ['nack', { topic_id: 'chat.http', group_id: 'g', offset: 0, delay: 5 }, 400],
     ['ack', { topic_id: 'chat.http', group_id: 'nobody', upto_offset: 3 }, 404],
     ['ack', { topic_id: 'chat.http', group_id: 'h', offset: 500 }, 404],
@@ -292,34 +304,23 @@ test('consumers of different accounts are distinct, even with the same name', as
 });
 
 test('a consumer that keeps renewing a lease keeps the message, even across a restart', async () => {
-  await root.all(`CREATE TOPIC chat.long WITH (visibility_timeout_seconds = 1);
+  await root.all(`CREATE TOPIC chat.long WITH (visibility_timeout_seconds = 3600);
     ${"PUBLISH TO chat.long VALUE 'v';".repeat(3)}`);
   const consumer = { topic_id: 'chat.long', group_id: 'g', consumer_id: 'slow' };
   const other = { ...consumer, consumer_id: 'other', timeout_seconds: 0 };
   const held = [0, 1, 2].map((offset) => ({ partition_id: 0, offset }));
   const renew = async (messages = held) => (await call('renew', { ...consumer, messages })).body;
-  const none = { visibility_timeout_seconds: 1, lost: [] };
+  const none = { visibility_timeout_seconds: 3600, lost: [] };
   assert.equal((await call('consume', { ...consumer, start: 'Earliest' })).body.messages.length, 3);
-  // Renews the leases on the consumed messages and checks that the other consumer receives nothing. If the test process
-  // stalled for longer than the renewed leases, consumes the messages again and returns false.
-  const keep = async (): Promise<boolean> => {
-    const begun = performance.now();
+  const assertKept = async () => assert.deepEqual((await call('consume', other)).body.messages, []);
+  for (let i = 0; i < 2; i++) {
     assert.deepEqual(await renew(), none);
-    const { messages } = (await call('consume', other)).body;
-    if (messages.length > 0 && performance.now() - begun >= 1000) {
-      assert.equal((await call('consume', { ...consumer, timeout_seconds: 15 })).body.messages.length, 3);
-      return false;
-    }
-    assert.deepEqual(messages, []);
-    return true;
-  };
-  for (let since = Date.now(); Date.now() - since < 1500;) {
-    // until the first lease has expired
-    since = (await keep()) ? since : Date.now();
+    await clock.advance({ minutes: 40 }, server); // The second step passes the end of the first lease.
+    await assertKept();
   }
-  do {
-    await server.restart();
-  } while (!(await keep()));
+  await server.restart();
+  assert.deepEqual(await renew(), none);
+  await assertKept();
   await server.restart();
   assert.deepEqual((await call('ack', { ...consumer, offset: 1 })).status, 200, 'the ack is accepted');
   assert.equal((await call('consume', { ...other, limit: 1 })).body.messages[0].offset, 0);

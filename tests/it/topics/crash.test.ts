@@ -11,7 +11,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';
-import { eventually, scaled, seeded, sleep } from '../lib/random.js';
+import { eventually, jitter, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 
 const kills = scaled(6);
@@ -71,7 +71,7 @@ async function write(user: Client): Promise<void> {
 }
 async function clear(): Promise<void> {
   while ((await root.sql('CLEAR TOPIC c.short').catch(() => undefined))?.status === 'success') {
-    await sleep(random.range(10, 100)); // lets some messages accumulate
+    await jitter(random, 100); // lets some messages accumulate
   }
 }
 
@@ -181,7 +181,7 @@ test(`topic messages stay consistent across ${kills} crashes`, async () => {
     ];
     const all = Promise.all(work);
     if (env.KALAMDB_FAULT === undefined) {
-      await Promise.race([all, sleep(random.range(50, 400))]);
+      await Promise.race([all, jitter(random, 450)]);
       await server.kill();
     }
     await all;

@@ -1,17 +1,19 @@
 // Tests round-robin delivery to consumer groups and connectors.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { awaitJob } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Receiver, soon, untilConnector } from '../lib/webhooks.js';
 
+const clock = adjustableClock();
 let server: Server;
 let root: Client;
 let ann: Client;
 before(async () => {
-  server = await Server.start();
+  server = await Server.start({ env: clock.env });
   root = server.root();
   ann = await server.createUser('ann');
   await root.ok('CREATE NAMESPACE f');
@@ -74,16 +76,18 @@ test('UPTO does not cover the batch in which its message has returned to the sam
   singleGroup: 'topic order',
 }, async () => {
   await create('r');
-  await root.ok('ALTER TOPIC f.r SET (visibility_timeout_seconds = 1)');
+  await root.ok('ALTER TOPIC f.r SET (visibility_timeout_seconds = 3600)');
   const status = (column: string) => root.value(`SELECT ${column} FROM system.topic_groups WHERE topic_id = 'f.r'`);
   await insert(root, 'r', 0, 1);
   await insert(ann, 'r', 2, 2);
   assert.deepEqual(await offsets('r', 2), [0, 2]);
-  await soon(async () => assert.equal(Number(await status('in_flight')), 0));
+  await clock.advance({ hours: 1 }, server);
+  assert.equal(Number(await status('in_flight')), 0);
   assert.deepEqual(await offsets('r', 3), [0, 1, 2]);
   await root.ok("ACK f.r GROUP 'g' UPTO OFFSET 2");
   assert.equal(await status('lag'), '1');
-  await soon(async () => assert.deepEqual(await offsets('r', 3), [1]));
+  await clock.advance({ hours: 1 }, server);
+  assert.deepEqual(await offsets('r', 3), [1]);
 });
 
 test("after a truncated batch, each user's first message is next", { singleGroup: 'topic order' }, async () => {

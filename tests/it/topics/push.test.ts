@@ -6,6 +6,7 @@ import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { Socket } from '../lib/ws.js';
 
 let server: Server;
@@ -49,8 +50,8 @@ class Worker {
     await socket.find((m) => m.type === 'consume_ack' && m.id === 'w');
     return worker;
   }
-  async has(n: number, ms = 10_000): Promise<TopicMessage[]> {
-    await eventually(() => assert.ok(this.got.length >= n, `${this.got.length} of ${n} messages`), ms);
+  async has(n: number): Promise<TopicMessage[]> {
+    await eventually(() => assert.ok(this.got.length >= n, `${this.got.length} of ${n} messages`));
     return this.got;
   }
   async ack(m: TopicMessage, target: object = { upto_offset: m.offset }): Promise<Record<string, unknown>> {
@@ -61,8 +62,6 @@ class Worker {
 }
 const publish = (topic: string, ...values: string[]) =>
   root.all(values.map((v) => `PUBLISH TO ${topic} VALUE '${v}'`).join(';'));
-// Waits long enough for an unexpected message to arrive.
-const settle = (ms = 150) => new Promise((done) => setTimeout(done, ms));
 
 test("two workers of a group share the messages, and a killed worker's messages go to the other", async () => {
   // The leases outlast the test, so only the disconnection can release the messages.
@@ -102,7 +101,8 @@ test('a worker never holds more than its credit, and acknowledgments survive a r
   const worker = await Worker.start('work.credit', { max_in_flight: 2 });
   await publish('work.credit', 'a', 'b', 'c', 'd', 'e');
   const [a, b] = (await worker.has(2)) as [TopicMessage, TopicMessage];
-  await settle();
+  await settle(server);
+  await worker.socket.ping();
   assert.deepEqual(worker.got.map(text), ['a', 'b']);
   assert.deepEqual(await worker.ack(b, { offset: b.offset }), {
     type: 'ack_done',
@@ -111,7 +111,8 @@ test('a worker never holds more than its credit, and acknowledgments survive a r
     acknowledged_offset: -1,
   });
   await worker.has(3);
-  await settle();
+  await settle(server);
+  await worker.socket.ping();
   assert.deepEqual(worker.got.map(text), ['a', 'b', 'c']);
   assert.equal((await worker.ack(a)).acknowledged_offset, 1);
   await worker.has(4);
@@ -167,7 +168,7 @@ test('a worker that does not read gets no more messages, and loses its leases wi
   await root.message("ALTER USER 'bot' SET ROLE 'user'");
   slow.socket.ws.resume();
   await slow.socket.find((m) => m.type === 'error' && m.code === 'AUTH_REQUIRED');
-  await other.has(200, 60_000);
+  await other.has(200);
   slow.socket.drop();
   await other.socket.close();
 });

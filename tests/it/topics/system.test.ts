@@ -5,16 +5,18 @@ import { once } from 'node:events';
 import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
-import { eventually, sleep } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 
 let server: Server;
 let root: Client;
+let beforePublishing: unknown;
 before(async () => {
   server = await Server.start({});
   root = server.root();
   await root.message('CREATE NAMESPACE app');
   await root.message('CREATE TOPIC app.jobs PARTITIONS 3');
+  beforePublishing = await root.value("SELECT date_trunc('second', now())::TEXT");
   for (let i = 0; i < 30; i++) {
     await root.ok('PUBLISH TO app.jobs KEY $1 VALUE $2', [`k${i}`, `job ${i}`]);
   }
@@ -30,7 +32,6 @@ const groups = () =>
   );
 
 test("system.topic_groups shows each group's lag, consumers and oldest unacknowledged message", async () => {
-  const begun = Date.now();
   const held = await root.objects("CONSUME FROM app.jobs GROUP 'a' CONSUMER 'one' FROM EARLIEST LIMIT 20");
   await root.ok("CONSUME FROM app.jobs GROUP 'a' CONSUMER 'two' LIMIT 5");
   await root.ok("CONSUME FROM app.jobs GROUP 'b' FROM LATEST");
@@ -45,10 +46,8 @@ test("system.topic_groups shows each group's lag, consumers and oldest unacknowl
     await root.objects("SELECT partition_id, last_acked_offset FROM system.topic_offsets WHERE group_id = 'a'"),
     [{ partition_id: first.partition_id, last_acked_offset: String(acked - 1) }],
   );
-  const [{ age }] = await root.objects(
-    `SELECT extract(epoch FROM now() - min(oldest_unacknowledged_at)) AS age FROM system.topic_groups`,
-  );
-  assert.ok(Number(age) >= 0 && Number(age) < 60 + (Date.now() - begun) / 1000, String(age));
+  const isPlausible = 'SELECT min(oldest_unacknowledged_at) BETWEEN $1::TIMESTAMPTZ AND now() FROM system.topic_groups';
+  assert.equal(await root.value(isPlausible, [beforePublishing]), true);
   await server.restart();
   const afterRestart = (await groups())[0]!;
   assert.deepEqual([afterRestart.lag, afterRestart.in_flight].map(Number), [30 - acked, 0], 'only the leases are lost');
@@ -174,8 +173,11 @@ test('CONSUME without a group returns all partitions in timestamp order', async 
   let middle = '';
   for (const [i, value] of values.entries()) {
     if (i === 10) {
-      await sleep(5); // gives the earlier messages an earlier timestamp
-      middle = (await root.value('SELECT now()::TEXT')) as string;
+      // Timestamps have a precision of a millisecond, and the earlier messages must precede `middle`.
+      middle = (await root.value("SELECT (now() + interval '5 ms')::TEXT")) as string;
+      await eventually(async () =>
+        assert.ok(await root.value("SELECT now() > $1::TIMESTAMPTZ + interval '1 ms'", [middle])),
+      );
     }
     await root.ok('PUBLISH TO app.pages KEY $1 VALUE $2', [`k${i}`, value]);
   }

@@ -47,7 +47,7 @@ const payloads = async (topic: string) =>
 
 test('the thread and libcurl are absent until the first connector', async (t) => {
   const resources = () => [
-    server.threadCpuNs('connector') > 0,
+    server.threads('connector').length > 0,
     readFileSync(`/proc/${server.pid}/maps`, 'utf8').includes('libcurl'),
   ];
   await root.all('CREATE TOPIC default.unrelated; SELECT * FROM system.connectors; SELECT * FROM system.problems');
