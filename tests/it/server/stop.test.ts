@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { request, type IncomingMessage } from 'node:http';
+import { connect } from 'node:net';
 import type { Client } from '../lib/http.js';
 import { backOff, eventually, jitter, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
@@ -97,11 +98,16 @@ test('pending requests get status 503 at shutdown', STOPS_CLOCK, async () => {
   await eventually(async () =>
     assert.match(await (await fetch(`${server.url}/metrics`)).text(), /http_requests_in_progress 6\n/),
   );
-  assert.notDeepEqual(server.threads('jobs'), []);
   const stopped = server.stop();
-  await eventually(() => assert.deepEqual(server.threads('jobs'), [], 'the engine is not stopping'));
+  await eventually(async () => {
+    const socket = connect(server.port, '127.0.0.1');
+    await assert.rejects(
+      once(socket, 'connect').finally(() => socket.destroy()),
+      { code: 'ECONNREFUSED' },
+    );
+  });
 
-  // The server waits ten seconds for the remaining requests, but a long poll notices the shutdown within a second.
+  // The server waits ten seconds for the remaining requests, but ends a long poll at its next periodic check.
   clock.jump(2000);
   assert.match(String((await pending.poll)[1]), /shutting down/);
   let isAnswered = false;
