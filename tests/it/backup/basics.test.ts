@@ -79,7 +79,7 @@ async function populate(ns: string, root: Client, users: Client[]): Promise<void
     WITH (TYPE = 'SHARED', FLUSH_POLICY = 'rows:100000', ACCESS_LEVEL = 'public');
     CREATE TABLE ${ns}.plain (v TEXT DEFAULT 'x', n BIGINT DEFAULT SNOWFLAKE_ID()) WITH (TYPE = 'USER');
     CREATE TABLE ${ns}.log (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');
-    CREATE TABLE ${ns}.live (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
+    CREATE TABLE ${ns}.live (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600);
     CREATE VIEW ${ns}.shown AS SELECT room, count(*) AS n FROM ${ns}.notes GROUP BY room;
     COMMENT ON TABLE ${ns}.notes IS 'of one''s own'`);
   await root.ok(`INSERT INTO ${ns}.types VALUES (1, TRUE, -32768, 2147483647, 9007199254740993, 1.5, 0.1, 'ä''中😀',

@@ -37,7 +37,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
         WITH (TYPE = 'USER');
       CREATE INDEX notes_body ON c.notes (body);
       CREATE TABLE c.items (id INT PRIMARY KEY, name TEXT) WITH (TYPE = 'SHARED');
-      CREATE TABLE c.log (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
+      CREATE TABLE c.log (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600);
       INSERT INTO c.items SELECT i, 'i' || i FROM generate_series(1, 3000) AS g(i)`);
     for (const user of [ann, bob]) {
       await user.ok(`INSERT INTO c.notes SELECT i, '${user.user} ' || i, i, 'x', i FROM generate_series(1, 2500) g(i)`);

@@ -21,7 +21,7 @@ test('--verify-backup lists the contents of a backup and detects corrupt or miss
     CREATE INDEX notes_body ON v.notes (body);
     CREATE TABLE v.items (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');
     CREATE TABLE v.empty (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');
-    CREATE TABLE v.live (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
+    CREATE TABLE v.live (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600);
     CREATE VIEW v.shown AS SELECT count(*) AS n FROM v.items;
     INSERT INTO v.items SELECT i FROM generate_series(1, 3000) AS g(i)`);
   await ann.ok("INSERT INTO v.notes SELECT i, 'n' || i FROM generate_series(1, 2500) AS g(i)");

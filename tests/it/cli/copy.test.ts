@@ -196,7 +196,7 @@ describe('table types and permissions', () => {
     assert.equal((await copy(ann, 'COPY c.ours FROM STDIN', '1\n')).http, 403);
   });
   test('a STREAM table accepts rows but rejects an Idempotency-Key', async () => {
-    await root.all("CREATE TABLE c.passing (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
+    await root.all("CREATE TABLE c.passing (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600)");
     assert.equal((await copied(ann, 'COPY c.passing FROM STDIN', '1\n2\n')).rows, 2);
     assert.match((await copy(ann, 'COPY c.passing FROM STDIN', '1\n', 'k')).error!.message, /STREAM/);
   });

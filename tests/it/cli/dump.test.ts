@@ -61,7 +61,7 @@ test('a dump loads into an empty server, which then produces the same dump', asy
     ALTER TABLE d.first DISABLE TRIGGER ALL, ADD _id INT CONSTRAINT "first:id" UNIQUE;
     CREATE INDEX own_n ON d.own (n); COMMENT ON TABLE d.own IS 'it''s';
     CREATE TABLE odd."order" ("group" INT); INSERT INTO odd."order" VALUES (1);
-    CREATE TABLE d.live (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
+    CREATE TABLE d.live (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600);
     CREATE VIEW d.z AS SELECT n FROM d.own; CREATE VIEW d.a AS SELECT max(n) AS most FROM d.z;
     CREATE TOPIC d.work PARTITIONS 2 WITH (max_deliveries = 3); CREATE TOPIC d.zz_lost;
     ALTER TOPIC d.work SET (dead_letter = 'd.zz_lost');

@@ -35,7 +35,7 @@ before(async () => {
   );
   await root.message("CREATE TABLE f.hidden (id BIGINT PRIMARY KEY, logo FILE) WITH (TYPE='SHARED')");
   await root.message("CREATE TABLE f.plain (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE='USER')");
-  await root.message('CREATE STREAM TABLE f.s (id BIGINT, scan FILE) WITH (TTL_SECONDS=60)');
+  await root.message('CREATE STREAM TABLE f.s (id BIGINT, scan FILE) WITH (TTL_SECONDS=3600)');
   alice = await server.createUser('alice');
   bob = await server.createUser('bob');
 });

@@ -10,7 +10,7 @@ import { type Sharded, startGroups, stopGroups, through, untilActive } from '../
 import type { Client, Reply } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { scrape } from '../lib/metrics.js';
-import { eventually } from '../lib/random.js';
+import { eventually, PATIENCE_MS } from '../lib/random.js';
 import { build, makeStorageDir, type Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 import { PASSWORD, query, Wire } from '../lib/wire.js';
@@ -43,7 +43,7 @@ describe('two groups', { concurrency: false }, () => {
     await eventually(() => ann.ok('SELECT id FROM a.s'));
   };
   before(async () => {
-    cluster = await startGroups([1, 1], { 'cluster.replication_timeout_ms': 3000 }, { env: zeroEnv });
+    cluster = await startGroups([1, 1], { 'cluster.replication_timeout_ms': PATIENCE_MS }, { env: zeroEnv });
     [[zero], [one]] = cluster.groups;
     await zero.root().all(SCHEMA);
     ann = await one.createUser('ann', 'service');
@@ -216,6 +216,12 @@ describe('two groups', { concurrency: false }, () => {
     const statuses = () => Promise.all(downloads.map(async (get) => (await get()).status));
 
     const shared = await ann.value('SELECT f FROM a.s WHERE id = 200');
+    // From here on, the tests wait for a group that never responds.
+    for (const node of [zero, one]) {
+      node.configure({ 'cluster.replication_timeout_ms': 3000 });
+    }
+    await one.restart();
+    await untilReady();
     await zero.stop();
     assert.deepEqual(await statuses(), [200, 200, 503, 503]);
     await ann.fail5xx(`INSERT INTO a.u (id, f) VALUES (201, '${shared}')`, /group 0/);

@@ -2,6 +2,7 @@
 // live queries maintain.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { Copy, canonical } from '../lib/copy.js';
 import { uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
@@ -176,13 +177,17 @@ describe('primary keys', { concurrency: false }, () => {
   });
 
   test('rows that expire while a subscriber is disconnected are removed when it resumes', async () => {
-    await root.ok("CREATE TABLE k.away (id INT, v TEXT) WITH (TYPE='STREAM', TTL_SECONDS=2)");
+    const clock = adjustableClock();
+    await using own = await Server.start({ env: clock.env });
+    const root = own.root();
+    await root.all('CREATE NAMESPACE k; CREATE STREAM TABLE k.away (id INT, v TEXT) WITH (TTL_SECONDS = 3600)');
     await root.ok("INSERT INTO k.away VALUES (1, 'a')");
     const copy = new Copy(root, 's', 'SELECT * FROM k.away', '_seq');
     await copy.connect();
     assert.equal(copy.rows.size, 1);
     copy.disconnect();
-    await eventually(async () => assert.equal(await root.value('SELECT COUNT(*) FROM k.away'), '0'));
+    await clock.advance({ minutes: 61 }, own);
+    assert.equal(await root.value('SELECT COUNT(*) FROM k.away'), '0');
     await root.ok("INSERT INTO k.away VALUES (2, 'b')");
     await copy.connect();
     await eventually(() =>

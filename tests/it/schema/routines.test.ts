@@ -550,7 +550,7 @@ test('AFTER triggers span shards, notify, and reject what they cannot do', {
   await defineFunction('fire', "INSERT INTO fired VALUES (1); NOTIFY done; PERFORM pg_notify('done', TG_OP)");
   await root.all(`CREATE USER TABLE owner (id INT PRIMARY KEY); CREATE SHARED TABLE fired (n INT);
     CREATE USER TABLE source (id INT REFERENCES owner ON DELETE CASCADE); INSERT INTO owner VALUES (1), (2);
-    CREATE STREAM TABLE typing (n INT) WITH (TTL_SECONDS = 10);
+    CREATE STREAM TABLE typing (n INT) WITH (TTL_SECONDS = 3600);
     CREATE TRIGGER fire AFTER INSERT OR DELETE ON source EXECUTE FUNCTION fire()`);
   const [wire, listener] = [await connect(), await connect()];
   await listener.rows('LISTEN done');

@@ -19,7 +19,7 @@ before(async () => {
   await root.message('CREATE NAMESPACE t');
   await root.message("CREATE TABLE t.own (id BIGINT PRIMARY KEY, v BIGINT NOT NULL) WITH (TYPE='USER')");
   await root.message("CREATE TABLE t.pool (id BIGINT PRIMARY KEY, v BIGINT NOT NULL) WITH (TYPE='SHARED')");
-  await root.message("CREATE TABLE t.feed (id BIGINT PRIMARY KEY) WITH (TYPE='STREAM', TTL_SECONDS=60)");
+  await root.message("CREATE TABLE t.feed (id BIGINT PRIMARY KEY) WITH (TYPE='STREAM', TTL_SECONDS=3600)");
   ann = await server.createUser('ann', 'service');
 });
 after(async () => {

@@ -24,7 +24,7 @@ before(async () => {
     CREATE TABLE i.keyed (id INT PRIMARY KEY, text TEXT) WITH (TYPE = 'USER');
     CREATE TABLE i.ours (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), text TEXT)
       WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
-    CREATE TABLE i.passing (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)`);
+    CREATE TABLE i.passing (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600)`);
 });
 after(async () => {
   await server.stop();
@@ -47,7 +47,7 @@ const count = async (client: Client, table: string, where = 'TRUE') =>
   Number(await client.value(`SELECT count(*) FROM ${table} WHERE ${where}`));
 
 test('skip_streams never skips a write to another table that only uses a STREAM table', async () => {
-  await server.root().all(`CREATE TABLE ticks (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
+  await server.root().all(`CREATE TABLE ticks (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600);
     CREATE USER TABLE copies (n INT); CREATE USER TABLE announced (n INT);
     CREATE FUNCTION announce() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO ticks (nope) VALUES (1); END';
     CREATE TRIGGER announce AFTER INSERT ON announced FOR EACH ROW EXECUTE FUNCTION announce()`);
@@ -64,7 +64,7 @@ test('skip_streams never skips a write to another table that only uses a STREAM 
 
 test('key_optional ignores only a key that a STREAM table would reject', async () => {
   await root.all(`CREATE USER TABLE i.stored (id INT);
-    CREATE TABLE i.events (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)`);
+    CREATE TABLE i.events (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600)`);
   for (const [table, key, isIgnored, rows] of [
     ['i.stored', 'optional-1', false, 1],
     ['i.stored', 'optional-1', false, 1],

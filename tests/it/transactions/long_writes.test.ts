@@ -163,7 +163,7 @@ async function waitUntilRunning(root: Client, table: string): Promise<void> {
 
 test('a write to a STREAM table fails if its RETURNING expression takes too long', async () => {
   const root = server.root();
-  await root.message("CREATE TABLE w.ev (t TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
+  await root.message("CREATE TABLE w.ev (t TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600)");
   const costly = "t ~ '(a|b)*c'";
   await root.fail(
     `INSERT INTO w.ev (t) VALUES (repeat('ab', 200000)) RETURNING ${costly}`,

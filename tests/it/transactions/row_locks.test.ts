@@ -152,7 +152,7 @@ describe('a locking clause', () => {
   });
 
   test('is rejected if the statement cannot lock rows', async () => {
-    await a.rows("CREATE TABLE typing (id INT PRIMARY KEY) WITH (TYPE = 'STREAM', TTL_SECONDS = 30)");
+    await a.rows("CREATE TABLE typing (id INT PRIMARY KEY) WITH (TYPE = 'STREAM', TTL_SECONDS = 3600)");
     const native = 'SELECT id FROM jobs FOR UPDATE';
     for (const sql of [
       `CREATE TABLE copied AS ${native}`,

@@ -165,9 +165,15 @@ test("erasures delete their rows, end users' snapshots, and wait for those of ad
   await eventually(async () => assert.equal(await receipts(root), 2));
 });
 
-test('an erasure waits for snapshots and cursors only for the maximum age', async (t) => {
-  const own = await Server.start({ config: { 'execution.snapshot_max_age_ms': 50 } });
-  t.after(() => own.stop());
+const agingConfig = {
+  'execution.snapshot_max_age_ms': 180_000,
+  'execution.transaction_idle_ms': 86_400_000,
+  'execution.transaction_timeout_ms': 86_400_000,
+};
+
+test('an erasure waits for snapshots and cursors only for the maximum age', async () => {
+  const clock = adjustableClock();
+  await using own = await Server.start({ config: agingConfig, env: clock.env });
   await own.root().all(`${articles}; CREATE USER eve`);
   await own.createUser('reader');
   const [holder, idle] = await Promise.all([1, 2].map(() => Wire.connect(own, { user: 'reader' })));
@@ -175,7 +181,11 @@ test('an erasure waits for snapshots and cursors only for the maximum age', asyn
   await idle.rows(authors);
   const snapshot = await OpenTransaction.begin(own.root(), `BEGIN READ ONLY; ${authors}`);
   await own.root().message('DROP USER eve IMMEDIATELY');
-  await eventually(async () => assert.equal(await receipts(own.root()), 1));
+  // The erasure waits for the readers in several steps.
+  await eventually(async () => {
+    await clock.advance({ seconds: 181 }, own);
+    assert.equal(await receipts(own.root()), 1);
+  });
   assert.match(String((await holder.next())?.body), /57P01.*erased user/);
   await snapshot.fails(authors, '72000');
   assert.equal(String(await idle.rows(authors)), 'fay');
@@ -184,12 +194,7 @@ test('an erasure waits for snapshots and cursors only for the maximum age', asyn
 
 test('a snapshot has a maximum age', async () => {
   const clock = adjustableClock();
-  const config = {
-    'execution.snapshot_max_age_ms': 180_000,
-    'execution.transaction_idle_ms': 600_000,
-    'execution.transaction_timeout_ms': 600_000,
-  };
-  await using own = await Server.start({ config, env: clock.env });
+  await using own = await Server.start({ config: agingConfig, env: clock.env });
   await own.root().all(schema);
   const declared = await OpenTransaction.begin(own.root(), `BEGIN READ ONLY; ${total}`);
   const undeclared = await OpenTransaction.begin(own.root(), `BEGIN; ${total}`);

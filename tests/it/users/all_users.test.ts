@@ -192,7 +192,7 @@ test('the first statement of a transactional request with a savepoint has one au
 test('statements that cannot cover all users are rejected', async () => {
   await root.all(`CREATE VIEW app.titled AS SELECT title FROM app.messages m JOIN app.chats c ON c.id = m.chat;
     CREATE FUNCTION app.total() RETURNS BIGINT LANGUAGE sql AS '${COUNT}';
-    CREATE STREAM TABLE app.typing (id INT) WITH (TTL_SECONDS = 10)`);
+    CREATE STREAM TABLE app.typing (id INT) WITH (TTL_SECONDS = 3600)`);
   const wire = await connect();
   await wire.rows("SET kalam.users = 'all'");
   for (const sql of [
