@@ -35,7 +35,7 @@ export function holdTimers(t: TestContext, files: RegExp): HeldTimers {
   t.after(() => void Object.assign(globalThis, originals));
   for (const name of ['setTimeout', 'setInterval'] as const) {
     const replacement = (run: () => void, ms = 0, ...values: []) => {
-      const caller = getCallSites(2, { sourceMap: false })[1];
+      const caller = getCallSites(2, { sourceMap: true })[1]; // the test runner bundles the sources
       if (!files.test(caller?.scriptName ?? '')) {
         return originals[name](run, ms, ...values);
       }
