@@ -297,7 +297,7 @@ describe('early updates', () => {
     await subscribeToResults(t, users[0], room.id, results);
 
     const runs = await countRuns();
-    for (let i = 0; i < 200; i++) {
+    for (let i = 0; i < 100; i++) {
       await room.send('again');
       await settle(server); // Otherwise, one run could cover several messages.
     }

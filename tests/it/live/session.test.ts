@@ -2,17 +2,19 @@
 // that are changed or dropped, and unresponsive peers.
 import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { op, Raw } from '../lib/frames.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { settle } from '../lib/settle.js';
+import { type Options, test } from '../lib/test.js';
 import type { Message } from '../lib/ws.js';
 
 const secret = 'a-secret-that-only-this-test-knows-0123456789';
 const password = 'Long-Enough-7!';
+const JUMPS: Options = { singleGroup: 'timing' }; // after a jump, the groups consider each other silent
 const clock = adjustableClock();
 const CHECK_S = 64; // the server checks each connection at least this often
 const HEARTBEAT_S = 1800;
@@ -70,7 +72,7 @@ async function authenticate(raw: Raw, bearer: string): Promise<Message> {
   });
 }
 
-test('an expired token closes the connection with TOKEN_EXPIRED', async () => {
+test('an expired token closes the connection with TOKEN_EXPIRED', JUMPS, async () => {
   const client = await server.createUser('ella');
   const raw = await open(token('ella', 600));
   await assertReceivesChanges(raw, client);
@@ -92,7 +94,7 @@ test('large messages are rejected before authentication and accepted after it', 
   raw.end();
 });
 
-test('a newer token of the same user extends the session', async () => {
+test('a newer token of the same user extends the session', JUMPS, async () => {
   const client = await server.createUser('nora');
   const raw = await open(token('nora', 600));
   raw.json({ type: 'subscribe', subscription: { id: 'kept', sql: 'SELECT * FROM s.t' } });
@@ -125,7 +127,7 @@ test('a session cannot be extended with an expired, forged or refresh token, or 
   }
 });
 
-test('a role change invalidates the old token, and a new token continues the session', async () => {
+test('a role change invalidates the old token, and a new token continues the session', JUMPS, async () => {
   const client = await server.createUser('rosa');
   const raw = await open(client.token);
   const idle = await open(client.token);
@@ -151,7 +153,7 @@ test('a role change invalidates the old token, and a new token continues the ses
   raw.end();
 });
 
-test('a new token is accepted right after a role change, before the periodic session check', async () => {
+test('a new token is accepted right after a role change, before the periodic session check', JUMPS, async () => {
   const client = await server.createUser('rita');
   for (const role of ['service', 'user', 'service']) {
     const raw = await open((await server.login('rita')).token);
@@ -203,7 +205,7 @@ test("dropping a user closes all of the user's connections", async () => {
   stays.end();
 });
 
-test('an unresponsive peer is disconnected', async () => {
+test('an unresponsive peer is disconnected', JUMPS, async () => {
   const client = await server.createUser('gabi');
   const raw = await Raw.signedIn(server.port, client.token);
   raw.json({ type: 'subscribe', subscription: { id: 'dead', sql: 'SELECT * FROM s.t' } });

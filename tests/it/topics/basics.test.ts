@@ -165,6 +165,7 @@ test("a dead letter includes the worker's NACK reason", async () => {
   await root.ok("CONSUME FROM chat.post GROUP 'g' FROM EARLIEST");
   await root.all(`NACK chat.post GROUP 'g' OFFSET 0 REASON 'no "such" address';
     NACK chat.post GROUP 'g' OFFSET 1 REASON 'moved away'; NACK chat.post GROUP 'g' OFFSET 2`);
+  await clock.advance({ seconds: 10 }, server);
   const reasons = await eventually(async () => {
     const found = await root.objects('CONSUME FROM chat.returned FROM EARLIEST');
     assert.equal(found.length, 3);
@@ -187,6 +188,7 @@ test('a message that always fails becomes a dead letter, even across a restart',
   await server.restart();
   await fail(2); // the delivery that was in flight at the restart is not counted
   await fail(3);
+  await clock.advance({ seconds: 10 }, server);
   await eventually(async () => {
     const [dead] = await root.objects('CONSUME FROM chat.grave FROM EARLIEST');
     assert.equal(JSON.parse(dead.payload as string).deliveries, 3);
