@@ -22,7 +22,7 @@ option(KL_FUZZ "Build the libFuzzer targets (requires clang)" OFF)
 set(KL_SANITIZE "" CACHE STRING "Value of -fsanitize, e.g. address,undefined or thread")
 
 add_compile_options(-Wall -Wextra -Wshadow "$<$<COMPILE_LANGUAGE:C>:-Wmissing-prototypes>" -Wvla -Wno-unused-parameter
-    -Werror=return-type -fno-strict-aliasing -fno-omit-frame-pointer)
+    -Werror=return-type -Werror=unused-result -fno-strict-aliasing -fno-omit-frame-pointer)
 # The programs and libkalamdb.so share their objects. For a program, the linker removes the cost of -fPIC.
 add_compile_options(-fPIC -fno-semantic-interposition)
 # Every processor must compute and store the same values as x86-64, where char is signed, and where the compiler does

@@ -16,10 +16,19 @@
 #define KL_MUST(succeeded) ((succeeded) ? (void)0 : kl_panic(__FILE__, __LINE__, #succeeded))
 #define KL_UNREACHABLE() kl_panic(__FILE__, __LINE__, "unreachable")
 #define KL_LEN(array) (sizeof(array) / sizeof((array)[0]))
-#define KL_MIN(a, b) ((a) < (b) ? (a) : (b))
-#define KL_MAX(a, b) ((a) > (b) ? (a) : (b))
+/* These evaluate each argument once, so they are not constant expressions. */
+#define KL_MIN(a, b) KL__CHOOSE(a, <, b, KL_UNIQUE(first_), KL_UNIQUE(second_))
+#define KL_MAX(a, b) KL__CHOOSE(a, >, b, KL_UNIQUE(first_), KL_UNIQUE(second_))
+#define KL__CHOOSE(a, op, b, x, y)                                                                                     \
+    ({                                                                                                                 \
+        const typeof(true ? (a) : (b)) x = (a), y = (b);                                                               \
+        x op y ? x : y;                                                                                                \
+    })
+/* Expands to a new identifier, so that a macro's variable cannot shadow another one. */
+#define KL_UNIQUE(prefix) KL__PASTE(prefix, __COUNTER__)
+#define KL__PASTE(a, b) KL__PASTE_TOKENS(a, b)
+#define KL__PASTE_TOKENS(a, b) a##b
 #define KL_PRINTF(fmt, args) __attribute__((format(printf, fmt, args)))
-#define KL_MUST_CHECK __attribute__((warn_unused_result))
 #define KL_CONTAINER_OF(ptr, type, member) ((type *)((char *)(ptr)-offsetof(type, member)))
 
 #endif

@@ -35,7 +35,7 @@ enum kl_rc kl_deadline_status(const struct kl_deadline *u) {
     return is_expired || is_set(kl_preemption_flag(u)) ? KL_E_TIMEOUT : KL_OK;
 }
 
-enum kl_rc kl_deadline_fail(enum kl_rc rc, struct kl_err *err) {
+kl_failure kl_deadline_fail(enum kl_rc rc, struct kl_err *err) {
     KL_ASSERT(rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT);
     if (rc == KL_E_CANCELLED) {
         return kl_fail(err, rc, "canceling statement due to user request");

@@ -9,10 +9,10 @@ struct kl_deadline {
     const _Atomic bool *cancelled; /* cancellation flag, or NULL if the work cannot be canceled */
 };
 /* Returns KL_E_CANCELLED or KL_E_TIMEOUT if the work must stop, and KL_OK otherwise or if u is NULL. */
-enum kl_rc kl_deadline_status(const struct kl_deadline *u) KL_MUST_CHECK;
+enum kl_rc kl_deadline_status(const struct kl_deadline *u);
 /* Works like kl_deadline_status, and also sets PostgreSQL's message for a canceled or timed-out statement. */
-enum kl_rc kl_deadline_check(const struct kl_deadline *u, struct kl_err *err) KL_MUST_CHECK;
+enum kl_rc kl_deadline_check(const struct kl_deadline *u, struct kl_err *err);
 /* Sets PostgreSQL's message for rc, which must be KL_E_CANCELLED or KL_E_TIMEOUT. Returns rc. */
-enum kl_rc kl_deadline_fail(enum kl_rc rc, struct kl_err *err);
+kl_failure kl_deadline_fail(enum kl_rc rc, struct kl_err *err);
 
 #endif

@@ -102,7 +102,7 @@ static void fail_text(
     err->position = position;
 }
 
-enum kl_rc kl_fail(struct kl_err *err, enum kl_rc rc, const char *fmt, ...) {
+kl_failure kl_fail(struct kl_err *err, enum kl_rc rc, const char *fmt, ...) {
     if (err) {
         va_list ap;
         va_start(ap, fmt);
@@ -112,7 +112,7 @@ enum kl_rc kl_fail(struct kl_err *err, enum kl_rc rc, const char *fmt, ...) {
     return rc;
 }
 
-enum kl_rc kl_fail_at(struct kl_err *err, enum kl_rc rc, int position, const char *fmt, ...) {
+kl_failure kl_fail_at(struct kl_err *err, enum kl_rc rc, int position, const char *fmt, ...) {
     if (err) {
         va_list ap;
         va_start(ap, fmt);
@@ -122,7 +122,7 @@ enum kl_rc kl_fail_at(struct kl_err *err, enum kl_rc rc, int position, const cha
     return rc;
 }
 
-enum kl_rc kl_fail_state(struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, const char *fmt, ...) {
+kl_failure kl_fail_state(struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, const char *fmt, ...) {
     if (err) {
         va_list ap;
         va_start(ap, fmt);
@@ -132,7 +132,7 @@ enum kl_rc kl_fail_state(struct kl_err *err, enum kl_rc rc, enum kl_sqlstate sta
     return rc;
 }
 
-enum kl_rc kl_fail_state_at(
+kl_failure kl_fail_state_at(
     struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, int position, const char *fmt, ...) {
     if (err) {
         va_list ap;
@@ -143,7 +143,7 @@ enum kl_rc kl_fail_state_at(
     return rc;
 }
 
-enum kl_rc kl_fail_memory_limit(struct kl_err *err) {
+kl_failure kl_fail_memory_limit(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
 }
 

@@ -10,13 +10,19 @@
 #include "base/assert.h"
 #include "base/slice.h"
 
-enum kl_rc {
+#define KL__NODISCARD [[nodiscard]] /* the formatter cannot parse an attribute of an enum */
+
+/* A caller must use a result code, or cast it to void and state why it does not matter. */
+enum KL__NODISCARD kl_rc {
 #define KL_ERROR(name, wire, status, retry, state) KL_E_##name,
 #include "../../api/errors.def"
 #undef KL_ERROR
     KL_E_COUNT_
 };
 #define KL_OK KL_E_OK
+
+/* The enum kl_rc of a function that only fills in an error. Its caller knows that it has failed, and may ignore it. */
+typedef unsigned kl_failure;
 
 /* The condition of an error, which determines the SQLSTATE that clients receive. The numbers differ between releases,
  * so they must not be stored or sent to another node. */
@@ -85,17 +91,17 @@ enum kl_sqlstate kl_sqlstate_parse(struct kl_slice code);
 
 /* Sets the code and message of err, and clears its other fields. Returns rc, so that callers can write
  * `return kl_fail(err, ...)`. The error has the default SQLSTATE of rc. */
-enum kl_rc kl_fail(struct kl_err *err, enum kl_rc rc, const char *fmt, ...) KL_PRINTF(3, 4);
+kl_failure kl_fail(struct kl_err *err, enum kl_rc rc, const char *fmt, ...) KL_PRINTF(3, 4);
 /* Works like kl_fail, and also records a position (1-based byte offset) in the statement text. */
-enum kl_rc kl_fail_at(struct kl_err *err, enum kl_rc rc, int position, const char *fmt, ...) KL_PRINTF(4, 5);
+kl_failure kl_fail_at(struct kl_err *err, enum kl_rc rc, int position, const char *fmt, ...) KL_PRINTF(4, 5);
 /* Works like kl_fail, and also sets the condition. To wrap another error and keep its SQLSTATE, pass its `state`. */
-enum kl_rc kl_fail_state(struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, const char *fmt, ...)
+kl_failure kl_fail_state(struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, const char *fmt, ...)
     KL_PRINTF(4, 5);
 /* Works like kl_fail_at, and also sets the condition. */
-enum kl_rc kl_fail_state_at(
+kl_failure kl_fail_state_at(
     struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, int position, const char *fmt, ...) KL_PRINTF(5, 6);
 /* Reports that a request's arena is exhausted. Returns KL_E_TOO_LARGE, because a retry would fail in the same way. */
-enum kl_rc kl_fail_memory_limit(struct kl_err *err);
+kl_failure kl_fail_memory_limit(struct kl_err *err);
 /* Sets the mark of err. Call it after kl_fail, which clears the mark. */
 void kl_err_set_mark(struct kl_err *err, enum kl_err_mark mark);
 /* Marks the error that was just set as a syntax error, and returns KL_E_INVALID_SQL. */

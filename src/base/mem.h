@@ -10,6 +10,7 @@
 #include "base/assert.h"
 #include "base/budget.h"
 #include <stdarg.h>
+#include <stdckdint.h>
 #include <string.h>
 
 /* Allocates like malloc, but never returns NULL. */
@@ -23,12 +24,15 @@ char *kl_xstrdup(const char *s);
 /* Returns a newly allocated string formatted as by printf. The caller frees it. */
 char *kl_xprintf(const char *fmt, ...) KL_PRINTF(1, 2);
 
-/* Grows `ptr`, a heap array with capacity `cap`, so that it holds at least `need` elements. Updates `cap`. */
+/* Grows `ptr`, a heap array with capacity `cap`, so that it holds at least `need` elements. Updates `cap`. Aborts the
+ * process if the size overflows, or if the type of `cap` cannot hold the new capacity. */
 #define KL_GROW(ptr, cap, need)                                                                                        \
     do {                                                                                                               \
-        if ((size_t)(need) > (size_t)(cap)) {                                                                          \
-            (cap) = KL_MAX((size_t)(need), (size_t)(cap)*2 + 8);                                                       \
-            (ptr) = kl_xrealloc((ptr), (size_t)(cap) * sizeof(*(ptr)));                                                \
+        size_t kl_need_ = (size_t)(need), kl_bytes_;                                                                   \
+        if (kl_need_ > (size_t)(cap)) {                                                                                \
+            KL_MUST(!ckd_add(&(cap), KL_MAX(kl_need_, (size_t)(cap)*2 + 8), 0));                                       \
+            KL_MUST(!ckd_mul(&kl_bytes_, (cap), sizeof(*(ptr))));                                                      \
+            (ptr) = kl_xrealloc((ptr), kl_bytes_);                                                                     \
         }                                                                                                              \
     } while (0)
 

@@ -13,6 +13,6 @@ struct kl_sort {
 };
 /* Sorts the items stably, and charges the work to `steps`, which may be NULL. Temporarily allocates half of their size.
  * If the budget stops the sort, returns its error and leaves all items in the array, in an unspecified order. */
-enum kl_rc kl_sort(struct kl_sort s, struct kl_steps *steps, struct kl_err *err) KL_MUST_CHECK;
+enum kl_rc kl_sort(struct kl_sort s, struct kl_steps *steps, struct kl_err *err);
 
 #endif

@@ -243,7 +243,7 @@ bool kl_local_server_start(
 void kl_local_server_stop(struct kl_local_server *server) {
     kl_child_stop(&server->child);
     if (server->temporary != NULL) {
-        kl_dir_remove(server->temporary);
+        kl_dir_discard(server->temporary);
         free(server->temporary);
     }
 }

@@ -372,7 +372,7 @@ bool kl_cli__end_transaction(struct kl_cli *cli) {
     bool failed = open && cli->transaction_failed, forgotten = open && !failed;
     if (cli->transaction != NULL) {
         /* Errors are ignored, because the server eventually rolls back the transaction itself. */
-        kl_cli__query_in_session(cli, KL_S("ROLLBACK"), &reply, &err);
+        (void)kl_cli__query_in_session(cli, KL_S("ROLLBACK"), &reply, &err);
         kl_reply_deinit(&reply);
     }
     if (forgotten) {

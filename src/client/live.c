@@ -86,7 +86,8 @@ void kl_watch_free(struct kl_watch *live) {
     if (live->ws != NULL) {
         json_t *message = json_pack("{s:s, s:s}", "type", "unsubscribe", "subscription_id", live->id);
         if (message != NULL) {
-            send_json(live, message, NULL);
+            /* Closing the socket also ends the subscription. */
+            (void)send_json(live, message, NULL);
             json_decref(message);
         }
         kl_ws_free(live->ws);

@@ -56,7 +56,8 @@ void kl_ws_free(struct kl_ws *ws) {
     }
     if (ws->conn.fd >= 0 && !ws->closing) {
         ws->conn.cancel_fd = -1;
-        send_frame(ws, KL_WS_CLOSE, KL_S("\x03\xe8"), CLOSE_TIMEOUT_MS, NULL); /* close code 1000: normal closure */
+        /* The code 1000 means a normal closure. The connection closes even if the server does not receive it. */
+        (void)send_frame(ws, KL_WS_CLOSE, KL_S("\x03\xe8"), CLOSE_TIMEOUT_MS, NULL);
     }
     kl_conn__close(&ws->conn);
     kl_buf_deinit(&ws->in);
@@ -231,7 +232,8 @@ static enum kl_rc decompress_message(
 /* Replies to the server's close frame, and returns KL_E_END. The payload is either empty, or a two-byte close code
  * followed by a reason. */
 static enum kl_rc end_connection(struct kl_ws *ws, struct kl_slice payload, struct kl_err *err) {
-    send_frame(ws, KL_WS_CLOSE, kl_slice_head(payload, 2), SILENCE_MS, NULL);
+    /* The server need not wait for the reply. */
+    (void)send_frame(ws, KL_WS_CLOSE, kl_slice_head(payload, 2), SILENCE_MS, NULL);
     ws->closing = true;
     if (payload.len > 2) {
         return kl_fail(err, KL_E_END, "the server closed the connection: %.*s (%d)", (int)payload.len - 2,

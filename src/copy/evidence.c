@@ -152,7 +152,8 @@ static enum kl_rc decide_form(struct kl_copy_survey *s, size_t i, unsigned usual
     const struct kl_copy__clues *c = family == KL_COPY_DATE_FORMS ? &e->dates : &e->numbers;
     if (e->unitless.file != NULL && !e->has_time) {
         const struct kl_copy_cell cell = {KL_COPY_PLAIN, kl_slice_str(e->unitless.text)};
-        kl_copy__check_unit(&(struct kl_copy_layout){.format = KL_COPY_JSON}, KL_TYPE(TIMESTAMP), &cell, err);
+        /* This value has failed the check before, so the call only sets the error. */
+        (void)kl_copy__check_unit(&(struct kl_copy_layout){.format = KL_COPY_JSON}, KL_TYPE(TIMESTAMP), &cell, err);
         return locate(&e->unitless, column, err);
     }
     e->form = prescribed_form(s, column, family);

@@ -261,7 +261,7 @@ struct kl_copy__readings kl_copy__read_forms(struct kl_slice text, unsigned form
     return ret;
 }
 
-enum kl_rc kl_copy__fail_ambiguous(struct kl_slice text, unsigned forms, struct kl_err *err) {
+kl_failure kl_copy__fail_ambiguous(struct kl_slice text, unsigned forms, struct kl_err *err) {
     const struct kl_slice shown = kl_utf8_cut(text, 40);
     if (forms & KL_COPY_NUMBER_FORMS) {
         kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,

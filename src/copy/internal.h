@@ -76,7 +76,7 @@ unsigned kl_copy__forms_of(uint8_t type);
 /* Returns true if an ambiguous number such as 1.234 has a decimal point, as it does in the files of `kalam export`. */
 bool kl_copy__implies_point(const struct kl_copy_layout *l, uint8_t type, struct kl_slice text);
 /* Fails with the error for a value that has several readings in `forms`. */
-enum kl_rc kl_copy__fail_ambiguous(struct kl_slice text, unsigned forms, struct kl_err *err);
+kl_failure kl_copy__fail_ambiguous(struct kl_slice text, unsigned forms, struct kl_err *err);
 /* Fails if a value for a date or timestamp is a number whose unit is unknown. */
 enum kl_rc kl_copy__check_unit(
     const struct kl_copy_layout *l, struct kl_type type, const struct kl_copy_cell *cell, struct kl_err *err);

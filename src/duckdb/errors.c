@@ -187,7 +187,7 @@ enum kl_rc kl_duckdb__error(const struct kl_duckdb *d, const char *text, struct 
     return translate(KL_E_EXEC, line, err);
 }
 
-enum kl_rc kl_duckdb__fail(struct kl_duckdb *d, const struct kl_err *err) {
+kl_failure kl_duckdb__fail(struct kl_duckdb *d, const struct kl_err *err) {
     if (d->failure.rc == KL_OK) {
         d->failure = *err;
     }

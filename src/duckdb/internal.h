@@ -224,7 +224,7 @@ void kl_duckdb__nested_json(duckdb_vector vec, duckdb_logical_type t, size_t row
 /* Translates a DuckDB error message into *err, and returns its result code. */
 enum kl_rc kl_duckdb__error(const struct kl_duckdb *d, const char *text, struct kl_err *err);
 /* Records `err` if it is the running query's first failure, and returns its result code. */
-enum kl_rc kl_duckdb__fail(struct kl_duckdb *d, const struct kl_err *err);
+kl_failure kl_duckdb__fail(struct kl_duckdb *d, const struct kl_err *err);
 /* Returns true if a DuckDB error message means that the instance can no longer be used. */
 bool kl_duckdb__error_is_fatal(const char *text);
 

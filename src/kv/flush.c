@@ -42,9 +42,9 @@ static char *flush_atomically(struct kl_kv *s) {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* protects the temporary checkpoint directory */
     kl_autofree char *copy = kl_xprintf("%s-moment", s->path);
     pthread_mutex_lock(&lock);
-    (void)kl_dir_remove(copy); /* a crash may have left the directory behind */
+    kl_dir_discard(copy); /* a crash may have left the directory behind */
     char *error = kl_kv__create_checkpoint(s, copy);
-    (void)kl_dir_remove(copy);
+    kl_dir_discard(copy);
     pthread_mutex_unlock(&lock);
     return error;
 }

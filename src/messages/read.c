@@ -466,7 +466,7 @@ static enum kl_rc read_params(struct reader *r, struct kl_msg_params *ret) {
 /* ---- fields ---- */
 
 /* Records that a field is invalid, unless an earlier field already was. Returns KL_OK, so that parsing continues. */
-static enum kl_rc record_mismatch(struct reader *r, struct kl_slice name, const char *problem) {
+static kl_failure record_mismatch(struct reader *r, struct kl_slice name, const char *problem) {
     if (!r->has_mismatch) {
         r->has_mismatch = true;
         kl_fail(r->err, KL_E_INVALID_INPUT, "Invalid JSON payload: \"%.*s\" %s", (int)KL_MIN(name.len, (size_t)64),
@@ -475,7 +475,7 @@ static enum kl_rc record_mismatch(struct reader *r, struct kl_slice name, const 
     return KL_OK;
 }
 
-static enum kl_rc wrong_type(struct reader *r, const struct field *f) {
+static kl_failure wrong_type(struct reader *r, const struct field *f) {
     static const char *const wanted[] = {[TEXT] = "must be a string",
         [BOOL] = "must be true or false",
         [WHOLE] = "must be a non-negative integer",

@@ -191,6 +191,12 @@ enum kl_rc kl_dir_remove(const char *path) {
     return KL_OK;
 }
 
+void kl_dir_discard(const char *path) {
+    if (kl_dir_remove(path) == KL_E_IO) {
+        kl_log_warn("files", "could not remove directory \"%s\": %s", path, strerror(errno));
+    }
+}
+
 bool kl_path_exists(const char *path) {
     struct stat st;
     return lstat(path, &st) == 0;

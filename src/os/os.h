@@ -33,7 +33,7 @@ void kl_mailbox_init(struct kl_mailbox *m, size_t capacity);
 /* Destroys a mailbox on which no thread is waiting. Remaining tasks are not run. */
 void kl_mailbox_deinit(struct kl_mailbox *m);
 /* Posts a task. Returns KL_E_OVERLOADED if the mailbox is full, and KL_E_SHUTTING_DOWN if it is closed. */
-enum kl_rc kl_mailbox_post(struct kl_mailbox *m, struct kl_task *t) KL_MUST_CHECK;
+enum kl_rc kl_mailbox_post(struct kl_mailbox *m, struct kl_task *t);
 /* Posts a task even if the mailbox is full or closed. */
 void kl_mailbox_post_always(struct kl_mailbox *m, struct kl_task *t);
 /* Posts a NULL-terminated list of n tasks, linked by `next`, in order and with one lock and one wake-up. Never
@@ -70,7 +70,7 @@ struct kl_pool_options {
 struct kl_pool *kl_pool_new(const struct kl_pool_options *options);
 /* Queues a task. Returns KL_E_OVERLOADED if the queue is full or no thread can be started, and KL_E_SHUTTING_DOWN if
  * the pool is stopping. Any thread. */
-enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) KL_MUST_CHECK;
+enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t);
 /* Queues a task that continues accepted work. Never fails, even if the queue is full or the pool is stopping. */
 void kl_pool_post_always(struct kl_pool *p, struct kl_task *t);
 /* A task that has an owner, such as a user. Owners are served round-robin, regardless of how many tasks each has
@@ -82,7 +82,7 @@ struct kl_fair_task {
     int64_t deadline_ns; /* deadline on the kl_clock_mono_ns clock, or 0 for none */
 };
 /* Queues a task with fair scheduling among owners. Fails in the same cases as kl_pool_post. */
-enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t) KL_MUST_CHECK;
+enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t);
 /* Queues a task with fair scheduling among owners. Like kl_pool_post_always, it never fails. */
 void kl_pool_post_fair_always(struct kl_pool *p, struct kl_fair_task *t);
 size_t kl_pool_queued(struct kl_pool *p); /* Returns the number of tasks that no thread has started yet. */
@@ -168,6 +168,8 @@ enum kl_rc kl_file_sync_parent(const char *path, struct kl_err *err);
 enum kl_rc kl_dir_create(const char *path, unsigned mode, struct kl_err *err);
 /* Removes a directory recursively. Intended for tests and temporary directories. */
 enum kl_rc kl_dir_remove(const char *path);
+/* Removes a directory that is no longer needed, and logs a warning if it remains. */
+void kl_dir_discard(const char *path);
 /* Returns true if the path exists. A symbolic link counts even if its target is missing. */
 bool kl_path_exists(const char *path);
 /* Takes an exclusive lock on a file, which is released at the latest when the process exits. Returns KL_E_EXISTS if the
@@ -207,6 +209,16 @@ int kl_thread_start_small(pthread_t *ret_thread, void *(*main)(void *), void *ar
  * needed, but counts in full toward limits on allocations (RLIMIT_DATA, vm.overcommit_memory=2), so other threads keep
  * the system's default size. */
 void kl_thread_set_stack_size(size_t bytes);
+/* Locks a mutex until the end of the enclosing block. */
+#define KL_LOCK_SCOPE(mutex)                                                                                           \
+    [[gnu::cleanup(kl_mutex_unlock_)]] pthread_mutex_t *const KL_UNIQUE(locked_) = kl_mutex_lock_(mutex)
+/* Implements KL_LOCK_SCOPE. */
+static inline pthread_mutex_t *kl_mutex_lock_(pthread_mutex_t *mutex) {
+    KL_MUST(pthread_mutex_lock(mutex) == 0);
+    return mutex;
+}
+static inline void kl_mutex_unlock_(pthread_mutex_t *const *mutex) { KL_MUST(pthread_mutex_unlock(*mutex) == 0); }
+
 /* Sets the name of the calling thread, truncated to 15 bytes. */
 void kl_thread_name(const char *name);
 /* Lowers the CPU priority of the calling thread and of the threads that it starts later. If CPUs are contended, 1 level

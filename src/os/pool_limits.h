@@ -30,7 +30,7 @@ struct kl_pool_terms {
     const _Atomic bool *is_urgent;
 };
 /* Works like kl_pool_post_fair, with the given terms. */
-enum kl_rc kl_pool_post_with(struct kl_pool *p, struct kl_fair_task *t, struct kl_pool_terms terms) KL_MUST_CHECK;
+enum kl_rc kl_pool_post_with(struct kl_pool *p, struct kl_fair_task *t, struct kl_pool_terms terms);
 /* Works like kl_pool_post_fair_always for a list that task.next links, and wakes the workers only once. */
 void kl_pool_post_fair_list(struct kl_pool *p, struct kl_fair_task *first);
 /* Allows the pool to preempt the calling task, unless its owner is trusted. The deadlines whose cancellation flag is

@@ -102,7 +102,7 @@ bool kl_pgwire__is_call(struct kl_pgwire__parser *w) {
     return (contains(rest, "pg_") || contains(rest, "PG_")) && count_calls(*w) > 0;
 }
 
-static enum kl_rc fail_unsupported_form(struct kl_pgwire *s) {
+static kl_failure fail_unsupported_form(struct kl_pgwire *s) {
     kl_pgwire__fail(s, "0A000", "advisory lock functions must be top-level items of a select list");
     kl_err_hint(kl_pgwire__err(s), "Write SELECT pg_try_advisory_lock($1). An argument may be any expression or a "
                                    "subquery, and a FROM clause must return exactly one row.");

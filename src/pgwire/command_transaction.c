@@ -58,7 +58,8 @@ static const char *const chained[] = {"transaction_isolation", "transaction_read
 
 static void begin_chained(struct kl_pgwire *s) {
     for (size_t i = 0; i < KL_LEN(chained) && s->rc == KL_OK; i++) {
-        set_mode(s, "", chained[i], s->portal->params[i].s);
+        /* The result is also in s->rc. */
+        (void)set_mode(s, "", chained[i], s->portal->params[i].s);
     }
     s->transaction.block = s->rc == KL_OK ? KL_PGWIRE__BEGUN : KL_PGWIRE__IDLE;
     kl_pgwire__transaction_start(s);

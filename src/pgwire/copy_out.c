@@ -239,7 +239,8 @@ static void send_data(struct kl_pgwire *s) {
     struct copy_out *c = s->portal->state;
     size_t bytes = 0;
     if (has_more(s, c)) {
-        kl_pgwire__check_timeout(s, c->timeout);
+        /* The result is also in s->rc. */
+        (void)kl_pgwire__check_timeout(s, c->timeout);
     }
     while (bytes < KL_PGWIRE__OUTPUT_BYTES && s->unsent.len == 0 && !kl_pgwire__has_stopped(s) && has_more(s, c)) {
         if (!c->in_line && !c->in_header && !kl_pgwire__rows_has(&s->helper->result.rows, s->helper->sent)) {

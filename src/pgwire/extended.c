@@ -189,7 +189,8 @@ void kl_pgwire__bind(struct kl_pgwire *s, struct kl_reader *body) {
     struct kl_slice name = kl_pgwire__read_string(body), statement = kl_pgwire__read_string(body);
     struct kl_pgwire__statement *st = body->failed ? NULL : kl_pgwire__statement_find(s, statement);
     if (body->failed) {
-        kl_pgwire__read_end(s, body);
+        /* This only records the error in the session. */
+        (void)kl_pgwire__read_end(s, body);
     }
     if (st == NULL || kl_pgwire__check_failed(s, &st->text) != KL_OK ||
         (s->portal = kl_pgwire__portal_open(s, name)) == NULL) {

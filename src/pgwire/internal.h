@@ -210,11 +210,11 @@ void kl_pgwire__wait(struct kl_pgwire *s);
 /* Resumes a suspended session. The caller must not access the session afterward, because it may have been freed. */
 void kl_pgwire__resume(struct kl_pgwire *s);
 /* Records an error with the given SQLSTATE and message. Sets s->rc and returns it. */
-enum kl_rc kl_pgwire__fail(struct kl_pgwire *s, const char *sqlstate, const char *fmt, ...) KL_PRINTF(3, 4);
+kl_failure kl_pgwire__fail(struct kl_pgwire *s, const char *sqlstate, const char *fmt, ...) KL_PRINTF(3, 4);
 /* Fails with SQLSTATE 0A000 because the result columns of a statement differ from its description. */
 enum kl_rc kl_pgwire__columns_changed(struct kl_err *err);
 /* Records an allocation failure: 53200 if the memory budget rejected the allocation, otherwise 54000. Returns s->rc. */
-enum kl_rc kl_pgwire__no_memory(struct kl_pgwire *s);
+kl_failure kl_pgwire__no_memory(struct kl_pgwire *s);
 
 /* ==== message.c: writing backend messages and reading the fields of frontend messages ==== */
 /* Starts a message of the given type. Returns the offset of its length field, for kl_pgwire__end_message. */
@@ -418,7 +418,7 @@ enum kl_rc kl_pgwire__parse_name(struct kl_pgwire__parser *w, struct kl_arena *a
 /* Reports a syntax error unless the parser is at the end of the statement. */
 enum kl_rc kl_pgwire__expect_end(struct kl_pgwire__parser *w);
 /* Records a syntax error at the lookahead token, and returns s->rc. */
-enum kl_rc kl_pgwire__syntax_error(struct kl_pgwire__parser *w);
+kl_failure kl_pgwire__syntax_error(struct kl_pgwire__parser *w);
 /* Checks that the client's text is valid UTF-8, and splits it into statements. The list may be empty. */
 enum kl_rc kl_pgwire__split(
     struct kl_pgwire *s, struct kl_slice sent, struct kl_arena *arena, struct kl_stmt_text **ret, size_t *ret_n);

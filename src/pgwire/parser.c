@@ -30,7 +30,7 @@ bool kl_pgwire__accept_char(struct kl_pgwire__parser *w, char sign) {
     return is;
 }
 
-enum kl_rc kl_pgwire__syntax_error(struct kl_pgwire__parser *w) {
+kl_failure kl_pgwire__syntax_error(struct kl_pgwire__parser *w) {
     bool at_end = w->tok.kind == KL_TOK_END;
     if (at_end) {
         kl_pgwire__fail(w->session, "42601", "syntax error at end of input");

@@ -29,7 +29,7 @@ bool kl_pgwire_is_interrupted(const struct kl_pgwire *s) { return s->is_paused &
 
 bool kl_pgwire_is_waiting(const struct kl_pgwire *s) { return s->is_waiting; }
 
-enum kl_rc kl_pgwire__fail(struct kl_pgwire *s, const char *sqlstate, const char *fmt, ...) {
+kl_failure kl_pgwire__fail(struct kl_pgwire *s, const char *sqlstate, const char *fmt, ...) {
     char text[sizeof kl_pgwire__err(s)->msg * 2];
     va_list ap;
     va_start(ap, fmt);
@@ -45,7 +45,7 @@ enum kl_rc kl_pgwire__columns_changed(struct kl_err *err) {
     return KL_E_UNSUPPORTED;
 }
 
-enum kl_rc kl_pgwire__no_memory(struct kl_pgwire *s) {
+kl_failure kl_pgwire__no_memory(struct kl_pgwire *s) {
     if (s->charge.refused == 0) {
         s->sqlstate = NULL;
         return s->rc = kl_fail_memory_limit(kl_pgwire__err(s));

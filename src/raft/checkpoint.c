@@ -130,10 +130,10 @@ static enum kl_rc handle_request(
         return kl_fail(err, KL_E_UNSUPPORTED, "request \"checkpoint/%s\" requires a newer version of KalamDB", rest);
     }
     pthread_mutex_lock(&g->lock);
-    (void)kl_dir_remove(dir);
+    kl_dir_discard(dir);
     enum kl_rc rc = is_new ? create_checkpoint(g, dir, response, err) : KL_OK;
     if (rc != KL_OK) {
-        (void)kl_dir_remove(dir);
+        kl_dir_discard(dir);
     }
     pthread_mutex_unlock(&g->lock);
     return rc;
@@ -176,7 +176,7 @@ void kl__checkpoints_sweep(struct kl__checkpoints *g) {
     pthread_mutex_lock(&g->lock);
     if (kl__checkpoints_are_stale(g)) {
         atomic_store(&g->stale_ms, INT64_MAX);
-        (void)kl_dir_remove(g->dir);
+        kl_dir_discard(g->dir);
     }
     pthread_mutex_unlock(&g->lock);
 }
@@ -184,7 +184,7 @@ void kl__checkpoints_sweep(struct kl__checkpoints *g) {
 void kl__checkpoints_clear(struct kl__checkpoints *g) {
     pthread_mutex_lock(&g->lock);
     atomic_store(&g->stale_ms, INT64_MAX);
-    (void)kl_dir_remove(g->dir);
+    kl_dir_discard(g->dir);
     pthread_mutex_unlock(&g->lock);
 }
 

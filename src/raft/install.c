@@ -107,7 +107,7 @@ static enum kl_rc swap_store(const char *dir, const char *store, struct kl_err *
 
     /* After a crash between the two moves there is no store, and only the second move remains. */
     if (kl_path_exists(store)) {
-        (void)kl_dir_remove(old);
+        kl_dir_discard(old);
         KL_TRY(move(store, old, err));
         KL_TRY(kl_fault_check("fill.no_store", err));
     }

@@ -216,7 +216,7 @@ static enum kl_rc verify_download(struct kl__transfer *f, struct kl_err *err) {
     }
     enum kl_rc rc = c->ops->verify_checkpoint(c->ctx, f->in, &f->is_stopping, err);
     if (rc != KL_OK && rc != KL_E_CANCELLED) {
-        (void)kl_dir_remove(f->in);
+        kl_dir_discard(f->in);
     }
     return rc;
 }
@@ -240,7 +240,7 @@ static enum kl_rc fetch_checkpoint(struct kl__transfer *f, struct kl_err *err) {
  * thread. */
 static void run_work(struct kl_task *t) {
     struct kl__transfer *f = KL_CONTAINER_OF(t, struct kl__transfer, work);
-    (void)kl_dir_remove(f->old);
+    kl_dir_discard(f->old);
     kl__checkpoints_sweep(f->cluster->checkpoints);
     if (f->attempt.sender) {
         struct kl_buf nothing = {0};
@@ -254,7 +254,7 @@ static void run_work(struct kl_task *t) {
         }
     } else if (f->removes_in) {
         unlink(f->source);
-        (void)kl_dir_remove(f->in);
+        kl_dir_discard(f->in);
     }
     kl__node_post(f->cluster, &f->done);
 }

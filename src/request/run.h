@@ -200,7 +200,7 @@ void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *
 static inline void kl__run_resume(struct kl__run *r) { kl__run_to_loop(r, r->resume); }
 /* Posts `step` to the query pool, which schedules users fairly and runs a task promptly once its deadline has passed so
  * that it can fail. Returns an error if the pool is full or the server is shutting down. */
-enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) KL_MUST_CHECK;
+enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r));
 /* Calls `send`, which encodes `bytes` bytes of buffered rows within r->ctx.steps and sets r->rc, then `sent`. If the
  * event loop's budget does not suffice, calls `send` again in the query pool. This and `sent` run on the event loop. */
 void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r));

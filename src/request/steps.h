@@ -9,11 +9,10 @@
  * has rejected it. Otherwise the caller must no longer use the run. */
 bool kl__start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r));
 /* Posts r->write.cmd to its writer, in a turn of the run's account. Fails like kl__cmd_post. */
-enum kl_rc kl__run_post_write(struct kl__run *r) KL_MUST_CHECK;
+enum kl_rc kl__run_post_write(struct kl__run *r);
 /* Posts the command of the run's transaction, in a turn of the run's account. `ws` is the workspace that it commits, or
  * NULL if it writes directly. Fails like kl__txn_command_post. */
-enum kl_rc kl__run_post_commit(
-    struct kl__run *r, struct kl__txn_command *c, const struct kl__workspace *ws) KL_MUST_CHECK;
+enum kl_rc kl__run_post_commit(struct kl__run *r, struct kl__txn_command *c, const struct kl__workspace *ws);
 /* Calls `work` in the query pool, and afterward `then` on the event loop. If kl__run_to_pool fails, calls neither. */
 enum kl_rc kl__run_via_pool(struct kl__run *r, void (*work)(struct kl__run *r), void (*then)(struct kl__run *r));
 

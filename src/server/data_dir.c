@@ -93,7 +93,7 @@ enum kl_rc kl_server_open_data_dir(struct kl_server *s, struct kl_err *err) {
     KL_TRY(kl_dir_create(s->temp_dir, 0700, err));
     if (s->config->encryption_spill_path[0] != '\0') {
         s->spill_dir = kl_xprintf("%s/kalamdb-spill", s->config->encryption_spill_path);
-        kl_dir_remove(s->spill_dir); /* a crash may have left files */
+        kl_dir_discard(s->spill_dir); /* a crash may have left files */
         KL_TRY(kl_dir_create(s->spill_dir, 0700, err));
     }
     const char *staging = s->config->files_staging_path;
@@ -102,7 +102,7 @@ enum kl_rc kl_server_open_data_dir(struct kl_server *s, struct kl_err *err) {
         return KL_OK;
     }
     s->staging_dir = kl_xprintf("%s/uploads", staging);
-    kl_dir_remove(s->staging_dir); /* remove uploads that the last shutdown interrupted */
+    kl_dir_discard(s->staging_dir); /* remove uploads that the last shutdown interrupted */
     return kl_dir_create(s->staging_dir, 0700, err);
 }
 

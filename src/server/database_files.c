@@ -56,7 +56,7 @@ static enum kl_rc load_entry(const char *root, const char *entry, void *ctx, str
         return KL_OK;
     }
     if (strcmp(entry + digits.len, UNFINISHED) == 0) {
-        kl_dir_remove(dir);
+        kl_dir_discard(dir);
     }
     if (entry[digits.len] != '\0') {
         return KL_OK;
@@ -171,7 +171,7 @@ enum kl_rc kl_database_files_create(
     }
     if (rc != KL_OK) {
         rename(dir, unfinished); /* the directory has its final name if only the sync has failed */
-        kl_dir_remove(unfinished);
+        kl_dir_discard(unfinished);
     }
     return rc;
 }
@@ -180,6 +180,6 @@ enum kl_rc kl_database_files_drop(const char *root, uint32_t id, struct kl_err *
     kl_autofree char *dir = kl_database_path(root, id);
     kl_autofree char *unfinished = kl_xprintf("%s" UNFINISHED, dir);
     KL_TRY(commit_rename(dir, unfinished, err));
-    kl_dir_remove(unfinished); /* after a failure, the next startup tries again */
+    kl_dir_discard(unfinished); /* after a failure, the next startup tries again */
     return KL_OK;
 }

@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-enum kl_rc kl_rest_fail(struct kl_err *err, enum kl_rest_code code, const char *fmt, ...) {
+kl_failure kl_rest_fail(struct kl_err *err, enum kl_rest_code code, const char *fmt, ...) {
     char message[2 * sizeof(err->msg)]; /* kl_fail truncates at a character boundary */
     va_list ap;
     va_start(ap, fmt);

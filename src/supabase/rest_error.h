@@ -28,7 +28,7 @@ enum kl_rest_code {
     KL_REST_EXPIRED_TOKEN = 303,
 };
 /* Sets and returns KL_E_INVALID_INPUT, with `code` in err->argument. */
-enum kl_rc kl_rest_fail(struct kl_err *err, enum kl_rest_code code, const char *fmt, ...) KL_PRINTF(3, 4);
+kl_failure kl_rest_fail(struct kl_err *err, enum kl_rest_code code, const char *fmt, ...) KL_PRINTF(3, 4);
 /* Appends {code, details, hint, message}, and returns the HTTP status. `status` is that of the native API. */
 int kl_rest_put_error(const struct kl_err *err, int status, bool is_anon, struct kl_buf *out);
 

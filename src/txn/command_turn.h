@@ -5,6 +5,6 @@
 #include "txn/txn.h"
 
 /* Works like kl__txn_command_post, but takes a turn of `account` if the command shares a batch on a single writer. */
-enum kl_rc kl__txn_command_post_in_turn(struct kl__txn_command *c, uint64_t account) KL_MUST_CHECK;
+enum kl_rc kl__txn_command_post_in_turn(struct kl__txn_command *c, uint64_t account);
 
 #endif

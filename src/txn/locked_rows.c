@@ -46,7 +46,7 @@ static void await_pending_batch(struct kl_engine *e, uint16_t shard) {
         kl__cmd_post_always(&a.cmd);
         posted = KL_OK;
     }
-    kl__awaited_end(&a, posted, &ignored);
+    (void)kl__awaited_end(&a, posted, &ignored);
     kl_pool_wait_end();
 }
 

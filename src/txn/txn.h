@@ -222,7 +222,7 @@ struct kl__txn_command {
 };
 /* Posts the command to a writer thread, which then owns it and may finish it before this function returns. Fails with
  * KL_E_OVERLOADED or KL_E_SHUTTING_DOWN. */
-enum kl_rc kl__txn_command_post(struct kl__txn_command *c) KL_MUST_CHECK;
+enum kl_rc kl__txn_command_post(struct kl__txn_command *c);
 
 /* ---- commits that change the catalog (catalog_change.c) ---- */
 /* Records cleanup work for the tables and indexes that the pending catalog change drops. Called on writer 0 before the

@@ -1,8 +1,8 @@
 /* Keeps a list of the threads' meters. A thread enters it when it takes its name. */
 #include "work.h"
 
-#include "base/mem.h"
 #include "base/meter.h"
+#include "os/os.h"
 
 #include <inttypes.h>
 #include <pthread.h>
@@ -25,17 +25,16 @@ static pthread_key_t own_entry;
 
 static void keep_meter(void *entry) {
     struct thread *t = entry;
-    pthread_mutex_lock(&lock);
+    KL_LOCK_SCOPE(&lock);
     t->last = kl_meter;
     t->meter = &t->last;
-    pthread_mutex_unlock(&lock);
 }
 
 [[gnu::constructor]] static void create_key(void) { KL_MUST(pthread_key_create(&own_entry, keep_meter) == 0); }
 
 int __wrap_pthread_setname_np(pthread_t thread, const char *name) {
     struct thread *t = pthread_getspecific(own_entry);
-    pthread_mutex_lock(&lock);
+    KL_LOCK_SCOPE(&lock);
     if (t == nullptr) {
         t = kl_xcalloc(1, sizeof(*t));
         t->meter = &kl_meter;
@@ -43,17 +42,15 @@ int __wrap_pthread_setname_np(pthread_t thread, const char *name) {
         KL_MUST(pthread_setspecific(own_entry, t) == 0);
     }
     snprintf(t->name, sizeof(t->name), "%s", name);
-    pthread_mutex_unlock(&lock);
     return __real_pthread_setname_np(thread, name);
 }
 
 void report_work(struct kl_budget *budget, struct kl_buf *response) {
     kl_buf_printf(response, "{\"peakBytes\":%zu,\"threads\":[", kl_budget_take_peak(budget));
-    pthread_mutex_lock(&lock);
+    KL_LOCK_SCOPE(&lock);
     for (const struct thread *t = SLIST_FIRST(&threads); t != nullptr; t = SLIST_NEXT(t, link)) {
         kl_buf_printf(response, "%s{\"name\":\"%s\",\"steps\":%" PRIu64 ",\"keys\":%" PRIu64 "}",
             t == SLIST_FIRST(&threads) ? "" : ",", t->name, (uint64_t)t->meter->steps, (uint64_t)t->meter->keys);
     }
-    pthread_mutex_unlock(&lock);
     kl_buf_puts(response, "]}");
 }

@@ -36,7 +36,7 @@ static void remove_temporary_files(void) {
         glob(pattern, 0, NULL, &found);
         for (size_t k = 0; k < found.gl_pathc; k++) {
             if (unlink(found.gl_pathv[k]) != 0) {
-                kl_dir_remove(found.gl_pathv[k]);
+                kl_dir_discard(found.gl_pathv[k]);
             }
         }
         globfree(&found);

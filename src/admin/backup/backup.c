@@ -486,14 +486,14 @@ static enum kl_rc create_backup(struct job *j, struct kl_err *err) {
     } else {
         char stage[KL_BACKUP_PATH_MAX];
         const struct kl_backup_rules staged = kl__backup_stage(e, kl__job_id(j->job), stage);
-        kl_dir_remove(stage); /* remove leftovers of a run that a shutdown interrupted */
+        kl_dir_discard(stage); /* remove leftovers of a run that a shutdown interrupted */
         KL_TRY(kl_backup_create(&staged, stage, &j->run.backup, err));
         if (j->at.n_parts > 0) {
             KL_TRY(kl__backup_upload_begin(e, j->job, j->run.backup, j->path, err));
         }
     }
     struct kl_err ignored = {0}; /* without a previous backup, all files are copied */
-    kl_backup_schedules_each(e->options.store, NULL, &j->arena, find_previous, j, &ignored);
+    (void)kl_backup_schedules_each(e->options.store, NULL, &j->arena, find_previous, j, &ignored);
     return KL_OK;
 }
 
@@ -514,7 +514,7 @@ static void job_deinit(struct job *j) {
     kl__backup_snapshot_deinit(j->run.engine, &j->at);
     kl__backup_reuse_end(j->run.backup);
     kl_backup_close(j->run.backup);
-    kl_dir_remove(stage);
+    kl_dir_discard(stage);
     kl_buf_deinit(&j->record);
     kl_arena_deinit(&j->arena);
     kl_map_deinit(&j->stored);

@@ -273,12 +273,13 @@ enum kl_rc kl__backup_remote_remove(
  * objects if it is not. Errors are ignored, because the next backup to this path removes an interrupted upload. */
 static void clean_up_upload(struct remote *r, bool complete) {
     char object[OBJECT_BYTES];
-    struct kl_err ignored;
+    struct kl_err err;
     const struct kl_deadline soon = {.deadline_ns = kl_clock_mono_ns() + CLEANUP_TIMEOUT_NS};
-    if (complete) {
-        kl_object_store_delete(r->blob, object_of(r, PARTIAL, object), &soon, &ignored);
-    } else {
-        remove_objects(r, &soon, &ignored);
+    enum kl_rc rc = complete ? kl_object_store_delete(r->blob, object_of(r, PARTIAL, object), &soon, &err)
+                             : remove_objects(r, &soon, &err);
+    if (rc != KL_OK) {
+        kl_log_warn(
+            "backup", "could not clean up after an upload; \"%s\" remains: %s", object_of(r, PARTIAL, object), err.msg);
     }
 }
 
@@ -348,7 +349,7 @@ static const struct kl_backup_rules unrestricted = {.base = "/"};
 
 static enum kl_rc create_stage(const char *stage, char ret_manifest[OBJECT_BYTES], struct kl_err *err) {
     kl_autofree char *data = kl_xprintf("%s/data", stage);
-    kl_dir_remove(stage); /* remove leftovers of a run that a shutdown interrupted */
+    kl_dir_discard(stage); /* remove leftovers of a run that a shutdown interrupted */
     snprintf(ret_manifest, OBJECT_BYTES, "%s/" MANIFEST, stage);
     return kl_dir_create(data, 0700, err);
 }
@@ -439,7 +440,7 @@ enum kl_rc kl__backup_reuse_begin(struct kl_engine *e, struct kl__job *job, stru
         b->copy = copy_previous;
         b->bucket->previous = kl_xstrdup(old.path);
     }
-    kl_dir_remove(stage);
+    kl_dir_discard(stage);
     return rc;
 }
 

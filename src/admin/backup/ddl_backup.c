@@ -110,7 +110,8 @@ static enum kl_rc await_snapshot(struct kl__ddl *d, const char *id, struct kl_er
     struct kl_err ignored;
     int64_t until = kl_clock_mono_ns() + BEGIN_NS;
     while (!d->run->request->cancelled && !d->run->engine->stopping && kl_clock_mono_ns() < until) {
-        kl__jobs_each(d->run->engine->jobs, check_job_started, &b);
+        /* The visitor only ends the search. */
+        (void)kl__jobs_each(d->run->engine->jobs, check_job_started, &b);
         if (b.started) {
             return KL_OK;
         }
@@ -120,7 +121,9 @@ static enum kl_rc await_snapshot(struct kl__ddl *d, const char *id, struct kl_er
         }
         nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
     }
-    kl__job_cancel(d->run->engine, kl_slice_str(id), &ignored);
+    if (kl__job_cancel(d->run->engine, kl_slice_str(id), &ignored) == KL_E_EXEC) {
+        return KL_OK; /* the job has run since the last check */
+    }
     return kl_fail(err, KL_E_OVERLOADED, "the backup could not start because other jobs are running; see system.jobs");
 }
 

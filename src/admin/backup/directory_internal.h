@@ -51,7 +51,7 @@ struct kl_backup {
 
 /* Sets the error "cannot <action> <path>: <reason>" for the errno value `code`, and returns the matching result
  * code. */
-enum kl_rc kl_backup__io_error(const char *action, const char *path, int code, struct kl_err *err);
+kl_failure kl_backup__io_error(const char *action, const char *path, int code, struct kl_err *err);
 
 /* ---- directory_path.c ---- */
 /* Copies an absolute path to `ret`, or resolves a relative one with kl_backup_path. */

@@ -25,7 +25,7 @@ static enum kl_rc code_of(int code) {
     }
 }
 
-enum kl_rc kl_backup__io_error(const char *action, const char *path, int code, struct kl_err *err) {
+kl_failure kl_backup__io_error(const char *action, const char *path, int code, struct kl_err *err) {
     kl_fail(err, code_of(code), "cannot %s %s: %s", action, path, strerror(code));
     if (code == EROFS || code == EACCES) {
         kl_err_hint(err, "The service can write under /var/backups/kalamdb. Any other directory must be owned by the "

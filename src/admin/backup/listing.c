@@ -158,7 +158,7 @@ struct entry {
 static void entry_deinit(struct entry *x) {
     kl_backup_close(x->backup);
     if (x->stage[0] != '\0') {
-        kl_dir_remove(x->stage);
+        kl_dir_discard(x->stage);
     }
     free(x->location);
 }

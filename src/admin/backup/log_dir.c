@@ -105,7 +105,7 @@ void kl__log_dir_close(struct kl__log_dir *f) {
     kl__archive_close(f->engine, f->storage);
     kl_backup_close(f->backup);
     if (f->fetched != NULL) {
-        kl_dir_remove(f->fetched);
+        kl_dir_discard(f->fetched);
     }
     free(f->fetched);
     free(f->location);

@@ -92,7 +92,7 @@ enum kl_rc kl__backup_check_no_log(struct kl_engine *e, const struct kl_backup_r
         rc = find_end(e, location, b, until, &end_us, err);
     }
     kl_backup_close(b);
-    kl_dir_remove(stage);
+    kl_dir_discard(stage);
     if (rc == KL_OK && end_us == 0) {
         return KL_OK;
     }

@@ -23,7 +23,7 @@ enum kl_rc kl__log_has_part(
         *ret |= kl_backup_info(b)->parts[i].group == kl__own_group(e);
     }
     kl_backup_close(b);
-    kl_dir_remove(stage);
+    kl_dir_discard(stage);
 
     bool has_shards = false; /* a group without shards need not see the backup */
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {

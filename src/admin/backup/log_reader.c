@@ -137,7 +137,7 @@ static enum kl_rc start_encryption(struct pass *p, struct reader *r, const char 
         rc = kl_user_key_id(p->engine->options.user_keys, KL_S(""), &r->encryption.key, err);
     }
     kl_backup_close(b);
-    kl_dir_remove(stage);
+    kl_dir_discard(stage);
     return rc;
 }
 

@@ -47,7 +47,7 @@ enum kl_rc kl__part_unlock(struct kl_backup *part, const struct kl_backup *whole
 void kl__part_close(struct kl__open_part *p) {
     kl_backup_close(p->backup);
     if (p->stage[0] != '\0') {
-        kl_dir_remove(p->stage);
+        kl_dir_discard(p->stage);
     }
 }
 

@@ -313,7 +313,8 @@ static enum kl_rc check_run(struct poll_state *p, const struct kl_backup_schedul
         return handle_failure(p, s, cause.msg, true, err);
     }
     struct outcome o = {.key = kl__backup_key(path, key).ptr};
-    kl__jobs_each(p->engine->jobs, find_job_outcome, &o);
+    /* The visitor only ends the search. */
+    (void)kl__jobs_each(p->engine->jobs, find_job_outcome, &o);
     if (!o.found) { /* the server stopped before the job was submitted */
         return submit_run(p, s, path, err);
     }

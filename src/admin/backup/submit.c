@@ -94,7 +94,7 @@ static void listing_begin(const struct kl_engine *e, struct listing *l) {
 
 static void listing_end(struct listing *l) {
     kl_backup_close(l->backup);
-    kl_dir_remove(l->stage);
+    kl_dir_discard(l->stage);
 }
 
 enum kl_rc kl__backup_read_summary(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,

@@ -589,7 +589,7 @@ static enum kl_rc run_verify(struct kl_engine *e, struct kl__job *job, struct kl
     kl__backup_await(e, v.location, v.stop);
     enum kl_rc rc = verify_online(&v, job, stage, err);
     verify_deinit(&v);
-    kl_dir_remove(stage);
+    kl_dir_discard(stage);
     return rc;
 }
 

@@ -119,7 +119,8 @@ void kl_copy__close(struct kl_copy_file *f) {
         close(f->fd);
     }
     if (f->download != NULL) {
-        kl_copy__download_end(f->download, NULL);
+        /* A reader that has reached the end has already checked the result. */
+        (void)kl_copy__download_end(f->download, NULL);
     }
     kl_copy_input_deinit(&f->in);
     free(f->chunk);

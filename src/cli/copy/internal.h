@@ -75,7 +75,7 @@ struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice t
 enum kl_rc kl_copy__query(struct kl_cli *cli, struct kl_cli_snapshot *snapshot, const char *owner, struct kl_slice sql,
     struct kl_reply *ret, struct kl_err *err);
 /* Copies the message and the hint of a failed reply to `err`, and returns KL_E_EXEC. */
-enum kl_rc kl_copy__fail(const struct kl_reply *reply, struct kl_err *err);
+kl_failure kl_copy__fail(const struct kl_reply *reply, struct kl_err *err);
 /* Adds the columns of a result schema to `to`, except for _seq and _deleted. Sets to->versioned if there is a _seq. */
 void kl_copy__add_schema(struct kl_copy_columns *to, const json_t *schema);
 /* Adds the user-visible columns of a table to `to`. If the table does not exist, returns KL_OK and sets *ret_found to

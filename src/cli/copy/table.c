@@ -86,7 +86,7 @@ enum kl_rc kl_copy__query(struct kl_cli *cli, struct kl_cli_snapshot *snapshot, 
     return rc;
 }
 
-enum kl_rc kl_copy__fail(const struct kl_reply *reply, struct kl_err *err) {
+kl_failure kl_copy__fail(const struct kl_reply *reply, struct kl_err *err) {
     kl_fail(err, KL_E_EXEC, "%s", reply->message);
     if (reply->hint != NULL) {
         kl_err_hint(err, "%s", reply->hint);

@@ -6,8 +6,7 @@
 
 /* Applies an entry of the leader's log to the store and to the in-memory state. Runs on writer 0, which must be the
  * only writer thread and have no pending commands. After an error, the engine is no longer a valid replica. */
-enum kl_rc kl__follow(
-    struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) KL_MUST_CHECK;
+enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err);
 
 /* Commits an entry with another group's data to this group's log, and applies it as a follower does. It is not fenced,
  * and causes no topic messages or due keys. Runs on the leader's writer thread, in a kl_shard_call. */

@@ -97,7 +97,7 @@ static enum kl_rc store_copied_entry(struct kl_engine *e, const struct kl_raft_e
 /* Restarts the node after the entry that begins or ends a copy of the global data. It applies no more entries. */
 static enum kl_rc restart_for_copy(struct kl_engine *e, struct kl_err *err) {
     kl_autofree char *graphs = kl_xprintf("%s/vectors", e->options.data_dir);
-    (void)kl_dir_remove(graphs); /* they were derived from the old rows */
+    kl_dir_discard(graphs); /* they were derived from the old rows */
 
     /* The next startup chooses its mode from the store before it replays the log, so this entry must be flushed. */
     KL_TRY(kl_kv_flush(e->options.store, KL_CF_META, err));

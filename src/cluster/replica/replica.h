@@ -12,7 +12,7 @@ struct kl_raft_options;
  * `follows`. After an error, this engine is no longer a valid replica. Blocks, so it must not be called on an event
  * loop or a writer thread. */
 enum kl_rc kl_engine_follow(
-    struct kl_engine *e, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) KL_MUST_CHECK;
+    struct kl_engine *e, struct kl_slice entry, const struct kl_position *at, struct kl_err *err);
 
 /* ---- cluster membership (leadership.c) ---- */
 /* Joins a cluster. The engine then applies the entries that the cluster commits, and accepts writes while it is the

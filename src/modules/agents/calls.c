@@ -206,7 +206,8 @@ void kl_engine_call_end(struct kl_engine_loop *l, struct kl_agent_call *c) {
     bool withdraws = c->is_redirected && c->allowance.committed == 0 && c->change == 0;
     struct posted *p = new_event(l, c, withdraws ? KL__CALL_WITHDRAWN : KL__CALL_ENDED);
     if (c->writes && c->error.len > 0) {
-        kl__allowance_reserve(&c->allowance, 0, NULL);
+        /* Releasing a reservation cannot fail. */
+        (void)kl__allowance_reserve(&c->allowance, 0, NULL);
     }
     kl__allowance_commit(&c->allowance);
     p->event.max_reads = c->allowance.committed > 0 || c->change != 0 ? 0 : c->session->agent->max_reads;

@@ -406,7 +406,7 @@ static enum kl_rc put_content(struct kl_engine *e, const struct kl_upload *x, co
     const char *from, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = x->cancelled};
     struct kl__open_storage *o;
-    struct kl_err ignored;
+    struct kl_err cause;
     KL_TRY(check_record(e, x, f->id, err));
     KL_TRY(kl__archive_open(e, f->storage_id.ptr, &o, err));
 
@@ -417,7 +417,9 @@ static enum kl_rc put_content(struct kl_engine *e, const struct kl_upload *x, co
     }
 
     if (rc == KL_OK && x->user.len > 0 && kl__is_erased_since(e, x->user, x->begun_ns)) {
-        kl_object_store_delete(kl__archive_blob(o), f->path.ptr, NULL, &ignored);
+        if (kl_object_store_delete(kl__archive_blob(o), f->path.ptr, NULL, &cause) != KL_OK) {
+            kl_log_warn("files", "could not remove file \"%s\" of a dropped user: %s", f->path.ptr, cause.msg);
+        }
         rc = kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->user));
     }
     kl__archive_close(e, o);

@@ -27,7 +27,7 @@ void kl__hashing_stop(struct kl__hashing *h);
 void kl__hashing_free(struct kl__hashing *h);
 /* Queues a job, whose callback is then guaranteed to run. Returns KL_E_OVERLOADED or KL_E_SHUTTING_DOWN if the job was
  * not queued. */
-enum kl_rc kl__hashing_post(struct kl__hashing *h, struct kl__hash_job *j) KL_MUST_CHECK;
+enum kl_rc kl__hashing_post(struct kl__hashing *h, struct kl__hash_job *j);
 /* Queues the job that hashes root's initial password. No other job starts until kl__hashing_first_done is called. */
 void kl__hashing_first(struct kl__hashing *h, struct kl__hash_job *j);
 /* Releases the jobs that have been waiting for root's initial password to be set. */

@@ -49,9 +49,9 @@ struct op_run {
 
 /* ---- results ---- */
 
-static enum kl_rc reject_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...)
+static kl_failure reject_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...)
     KL_PRINTF(4, 5);
-static enum kl_rc reject_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...) {
+static kl_failure reject_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...) {
     char text[400];
     va_list ap;
     va_start(ap, fmt);
@@ -62,7 +62,7 @@ static enum kl_rc reject_login(struct kl_auth_op *op, enum kl_rc rc, const char 
     return rc;
 }
 
-static enum kl_rc internal_error(struct kl_auth_op *op, enum kl_rc rc) {
+static kl_failure internal_error(struct kl_auth_op *op, enum kl_rc rc) {
     op->rc = rc;
     op->code = rc == KL_E_OVERLOADED ? "overloaded" : "internal_error";
     if (op->err.msg[0] == '\0') {

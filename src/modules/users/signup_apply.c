@@ -15,7 +15,7 @@
 
 #define ERASURE_POLLS_MAX 40
 
-enum kl_rc kl__signup_reject(struct kl__signup *x, enum kl_rc rc, const char *code, const char *message) {
+kl_failure kl__signup_reject(struct kl__signup *x, enum kl_rc rc, const char *code, const char *message) {
     x->op->code = code;
     return kl_fail(&x->change.cmd.err, rc, "%s", message);
 }

@@ -36,7 +36,7 @@ struct kl__signup {
 };
 
 /* Sets the operation's error and its code, and returns `rc`. */
-enum kl_rc kl__signup_reject(struct kl__signup *x, enum kl_rc rc, const char *code, const char *message);
+kl_failure kl__signup_reject(struct kl__signup *x, enum kl_rc rc, const char *code, const char *message);
 /* Rejects the operation because its email token is invalid. */
 enum kl_rc kl__signup_reject_token(struct kl__signup *x);
 /* Rejects the operation if the server's settings forbid links with this purpose. */

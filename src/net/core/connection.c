@@ -264,7 +264,7 @@ void kl_net__body_cancel(struct kl_net__request *r) {
     }
 }
 
-enum kl_rc kl_net__body_error(enum kl_rc rc, struct kl_err *err) {
+kl_failure kl_net__body_error(enum kl_rc rc, struct kl_err *err) {
     if (rc == KL_E_TIMEOUT) {
         return kl_fail(err, rc, "timed out reading the request body");
     }

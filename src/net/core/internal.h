@@ -507,7 +507,7 @@ struct kl_slice kl_net__header(const struct kl_net__request *r, const char *lowe
 bool kl_net__path_part(struct kl_net__request *r, struct kl_slice *rest, struct kl_slice *ret);
 bool kl_net__is_gzipped(const struct kl_net__request *r); /* Returns true if the body's Content-Encoding is gzip. */
 /* Converts an error code of kl_gunzip into an error for the client, and returns the code of that error. */
-enum kl_rc kl_net__gunzip_error(enum kl_rc rc, size_t max, struct kl_err *err);
+kl_failure kl_net__gunzip_error(enum kl_rc rc, size_t max, struct kl_err *err);
 /* Sets *ret to the request body, decompressed if it has a Content-Encoding. Fails if the result is longer than `max`
  * bytes. The body of an authenticated request is already decompressed (whole_body.c). For other requests this function
  * decompresses on the event loop, so `max` must be small. */
@@ -589,7 +589,7 @@ void kl_net__tunnel_cancel(struct kl_net__tunnel *t);
 void kl_net__body_next(
     struct kl_net__request *r, struct kl_buf *out, void (*next)(struct kl_net__request *r, enum kl_rc rc));
 /* Sets *err to the message for an error code that kl_net__body_next passed to its callback. Returns rc. */
-enum kl_rc kl_net__body_error(enum kl_rc rc, struct kl_err *err);
+kl_failure kl_net__body_error(enum kl_rc rc, struct kl_err *err);
 void kl_net__body_stop(struct kl_net__request *r); /* Stops a pending kl_net__body_next without running its callback. */
 /* Makes a pending kl_net__body_next fail as if the client had disconnected. */
 void kl_net__body_cancel(struct kl_net__request *r);

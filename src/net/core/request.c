@@ -333,7 +333,7 @@ bool kl_net__is_gzipped(const struct kl_net__request *r) {
     return kl_slice_ieq_str(encoding, "gzip") || kl_slice_ieq_str(encoding, "x-gzip");
 }
 
-enum kl_rc kl_net__gunzip_error(enum kl_rc rc, size_t max, struct kl_err *err) {
+kl_failure kl_net__gunzip_error(enum kl_rc rc, size_t max, struct kl_err *err) {
     if (rc == KL_E_NOMEM) {
         return kl_fail(err, rc, "out of memory");
     }

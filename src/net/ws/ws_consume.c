@@ -280,10 +280,11 @@ static void on_ack_done(struct kl_topic_request *x) {
     kl_log_if_internal("net", "ack", x->rc, &x->err);
     if (ws != NULL) {
         struct kl_buf b = {0};
-        kl_msg_put_ack_done(&b, &(struct kl_msg_ack_done){.id = c->id,
-                                    .partition_id = x->rc == KL_OK ? x->ret_partition : KL_MAX(x->partition, 0),
-                                    .acknowledged_offset = x->rc == KL_OK ? (int64_t)x->ret_offset : -1,
-                                    .error = x->rc == KL_OK ? KL_SLICE_NONE : kl_slice_str(x->err.msg)});
+        kl_msg_put_ack_done(
+            &b, &(struct kl_msg_ack_done){.id = c->id,
+                    .partition_id = x->rc == KL_OK ? x->ret_partition : (uint32_t)KL_MAX(x->partition, 0),
+                    .acknowledged_offset = x->rc == KL_OK ? (int64_t)x->ret_offset : -1,
+                    .error = x->rc == KL_OK ? KL_SLICE_NONE : kl_slice_str(x->err.msg)});
         kl_live_client_push(ws->client, kl_buf_view(&b));
         kl_buf_deinit(&b);
         kl_engine_topic_credit(&c->request);

@@ -258,7 +258,8 @@ static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_net *net = ws->transport.loop->net;
     struct kl_msg_authenticate m;
     struct kl_err err;
-    read_message(in, kl_msg_shape_authenticate(), &m, &err);
+    /* A malformed field stays empty, so that a missing token is rejected below. */
+    (void)read_message(in, kl_msg_shape_authenticate(), &m, &err);
     if (m.method.ptr && !kl_slice_eq(m.method, KL_S("jwt"))) {
         reject_auth(ws, "only the authentication method \"jwt\" is supported");
         return;
@@ -489,7 +490,8 @@ static void on_subscribe(struct kl_net__ws *ws, const struct incoming *in) {
 static void on_unsubscribe(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_msg_unsubscribe m;
     struct kl_err err;
-    read_message(in, kl_msg_shape_unsubscribe(), &m, &err);
+    /* A malformed id stays empty, and names no subscription. */
+    (void)read_message(in, kl_msg_shape_unsubscribe(), &m, &err);
     if (ws->client && m.subscription_id.ptr) {
         kl_live_unsubscribe(ws->client, m.subscription_id);
         kl_net__ws_end_consumer(ws, m.subscription_id);

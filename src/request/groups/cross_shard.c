@@ -92,7 +92,7 @@ static const char *table_name(const struct kl_cat *cat, uint32_t id) {
 }
 
 /* Sets the error for accesses that are not allowed. A log message must not name users, who may be erased later. */
-static enum kl_rc fail_cross_shard(const struct access *a, bool names_users, struct kl_err *err) {
+static kl_failure fail_cross_shard(const struct access *a, bool names_users, struct kl_err *err) {
     const struct kl__footprint *f = &a->next;
     struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(a->run));
     const char *hint = HINT;

@@ -280,7 +280,7 @@ enum kl_rc kl__run_check_home(struct kl__run *r) {
 /* ---- after a failure ---- */
 
 /* The detail of the conflict is the group plus one, because that of any other conflict is 0. */
-enum kl_rc kl__fail_restart(struct kl_err *err) {
+kl_failure kl__fail_restart(struct kl_err *err) {
     unsigned group = err->argument;
     kl_fail(err, KL_E_CONFLICT, "the transaction must be restarted in group %u, which has its data", group);
     kl_err_hint(err, "Retry the transaction. Over HTTP, send BEGIN to /g/%u/v1/api/sql.", group);

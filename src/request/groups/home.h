@@ -42,7 +42,7 @@ bool kl__run_transfer(struct kl__run *r);
 /* Returns the final error of a failed statement. It is KL_E_WRONG_GROUP only if the request can be resumed. */
 enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc);
 /* Converts KL_E_WRONG_GROUP to the KL_E_CONFLICT of a transaction that the client must restart in that group. */
-enum kl_rc kl__fail_restart(struct kl_err *err);
+kl_failure kl__fail_restart(struct kl_err *err);
 /* Returns the group that an error names for the next attempt, or -1. */
 int kl_engine_error_group(enum kl_rc rc, const struct kl_err *err);
 /* Returns the group in which a transaction began, or this node's group if the id is invalid. */

@@ -234,7 +234,8 @@ enum kl_rc kl__shared_write_serve(
     if (v.result.failed) {
         rc = kl_fail(err, KL_E_EXEC, "the shared changes were undone, but their list exceeds %zu bytes", RESULT_BYTES);
     }
-    kl__allowance_reserve(v.exec.session.allowance, 0, NULL);
+    /* Releasing a reservation cannot fail. */
+    (void)kl__allowance_reserve(v.exec.session.allowance, 0, NULL);
     kl__allowance_deinit(&v.allowance);
     kl_decoded_session_deinit(&v.caller);
     kl_buf_deinit(&v.result);

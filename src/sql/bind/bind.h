@@ -36,7 +36,7 @@ const struct kl_column *kl_sql__visible_sequence(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret_table);
 /* Sets the error `column "x" does not exist` at `position`, suggests a similar column name in the hint, and returns
  * KL_E_EXEC. `qualifier` may be empty. */
-enum kl_rc kl_sql__no_column(
+kl_failure kl_sql__no_column(
     const struct kl_table *t, struct kl_slice qualifier, struct kl_slice name, int position, struct kl_err *err);
 /* The column index that means "no such column". */
 #define KL_COL_NONE (-3)

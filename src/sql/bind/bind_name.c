@@ -363,7 +363,7 @@ struct kl_sink_col kl_sql__sink_col(const struct kl_table *t, int col) {
     return result;
 }
 
-enum kl_rc kl_sql__no_column(
+kl_failure kl_sql__no_column(
     const struct kl_table *t, struct kl_slice qualifier, struct kl_slice name, int position, struct kl_err *err) {
     const char *near = NULL;
     size_t best = KL_MAX(name.len / 3, (size_t)1) + 1;

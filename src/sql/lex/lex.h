@@ -117,9 +117,9 @@ enum kl_rc kl_sql__check_depth(struct kl_slice text, struct kl_err *err);
 
 /* ---- Errors that are used throughout sql/ ---- */
 /* Fails with KL_E_TOO_LARGE, reporting that the statement has exhausted its memory budget. */
-enum kl_rc kl_sql__no_memory(struct kl_err *err);
+kl_failure kl_sql__no_memory(struct kl_err *err);
 /* Fails with KL_E_UNSUPPORTED and the message "<feature> is not available in this version". */
-enum kl_rc kl_sql__unavailable(struct kl_err *err, const char *feature);
+kl_failure kl_sql__unavailable(struct kl_err *err, const char *feature);
 
 /* ---- Splitting a request into statements ---- */
 struct kl_stmt_text {

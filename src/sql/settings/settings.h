@@ -85,11 +85,11 @@ void kl_settings_free(struct kl_settings *s); /* Frees the settings. Accepts NUL
  * KL_E_INVALID_INPUT for an invalid value, KL_E_EXEC if the setting cannot be changed, and KL_E_TOO_LARGE if the
  * session has too many changes. */
 enum kl_rc kl_settings_set(struct kl_settings *s, struct kl_slice name, struct kl_slice value,
-    enum kl_setting_scope scope, struct kl_err *err) KL_MUST_CHECK;
+    enum kl_setting_scope scope, struct kl_err *err);
 /* Returns KL_E_EXEC if this change would make a read-only transaction writable. Callers check this before
  * kl_settings_set once the transaction has run a query or created a savepoint. */
 enum kl_rc kl_settings_keep_read_only(
-    struct kl_settings *s, struct kl_slice name, struct kl_slice value, struct kl_err *err) KL_MUST_CHECK;
+    struct kl_settings *s, struct kl_slice name, struct kl_slice value, struct kl_err *err);
 /* Implements RESET ALL. As in PostgreSQL, the chosen user and the transaction_* settings are not reset. */
 enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err);
 /* Returns the value of a setting as SHOW displays it, copied into the arena, or KL_E_NOT_FOUND for an unknown name. If

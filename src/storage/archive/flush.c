@@ -267,7 +267,7 @@ static enum kl_rc flush_segment(struct flush *f, struct kl_err *err) {
     /* Unregister after a failure too. If this step fails itself, the remaining registration only causes unnecessary
      * delete marks, and the next flush reuses it. */
     struct kl_err ignored;
-    kl__segment_build_step(&f->build, apply_end, &ignored);
+    (void)kl__segment_build_step(&f->build, apply_end, &ignored);
     KL_TRY(rc);
 
     f->rows += f->build.segment.rows;

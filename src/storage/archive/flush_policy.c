@@ -203,7 +203,8 @@ static struct kl_map take_candidates(struct kl_engine *e) {
         struct kl_err ignored;
         kl__awaited_init(&barrier, e, (uint16_t)i, apply_barrier);
         kl__cmd_post_always(&barrier.cmd);
-        kl__awaited_end(&barrier, KL_OK, &ignored);
+        /* The preceding commits have ended, even if the barrier has failed. */
+        (void)kl__awaited_end(&barrier, KL_OK, &ignored);
     }
     for (size_t it = 0; (en = kl_map_next(&checks->due, &it)) != NULL;) {
         kl_map_put(&taken, kl_slice(en->key, en->key_len), e);

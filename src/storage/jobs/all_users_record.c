@@ -68,7 +68,8 @@ enum kl_rc kl__all_users_decode_progress(
     ret->unchanged = kl_read_varint(&r);
     ret->skipped = kl_read_varint(&r);
     ret->is_complete = kl_read_varint(&r) != 0;
-    kl_err_decode(&r, &ret->error);
+    /* This returns the stored code; a malformed error sets r.failed. */
+    (void)kl_err_decode(&r, &ret->error);
     if (r.failed || format != FORMAT || ret->n_tables > KL_LEN(ret->tables) || user.len > KL_USER_ID_MAX) {
         return kl_fail(err, KL_E_CORRUPT, "the position of a write over all users is corrupt");
     }

@@ -90,7 +90,8 @@ static enum kl_rc kill_query(void *ctx, struct kl__running *r) {
 }
 
 void kl__query_kill_user(struct kl__running_list *l, struct kl_slice user) {
-    kl__running_each(l, kill_query, &(struct killing){.user = user});
+    /* The visitor cannot fail. */
+    (void)kl__running_each(l, kill_query, &(struct killing){.user = user});
 }
 
 bool kl__query_is_visible(const struct kl__query *q, const struct kl_session *s) {
@@ -100,6 +101,7 @@ bool kl__query_is_visible(const struct kl__query *q, const struct kl_session *s)
 enum kl_rc kl__query_kill(
     struct kl__running_list *l, struct kl_slice id, const struct kl_session *s, struct kl_err *err) {
     struct killing k = {.id = id, .by = s};
-    kl__running_each(l, kill_query, &k);
+    /* The visitor cannot fail. */
+    (void)kl__running_each(l, kill_query, &k);
     return k.any ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "Query '%.*s' not found", KL_FMT(id));
 }

@@ -21,7 +21,7 @@ static inline enum kl_rc kl__fence_user(struct kl_engine *e, struct kl_slice use
     return kl__may_lack_shards(e) ? kl__fence_shard(e, kl_shard_of_user(user, e->user_shards), NULL, NULL, err) : KL_OK;
 }
 /* Replaces KL_E_WRONG_GROUP for an operation that also needs this group, so that no group can run it. */
-static inline enum kl_rc kl__fail_two_groups(const struct kl_engine *e, struct kl_err *err) {
+static inline kl_failure kl__fail_two_groups(const struct kl_engine *e, struct kl_err *err) {
     return kl_fail(err, KL_E_UNSUPPORTED, "this operation needs both group %u and group %u, which is not supported yet",
         kl__own_group(e), err->argument);
 }

@@ -7,7 +7,7 @@
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* protects `last`; no other lock is taken under it */
 static struct kl__corrupt_row last;
 
-enum kl_rc kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err) {
+kl_failure kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err) {
     const struct kl__corrupt_row found = {t->id, seq, kl_clock_wall_us()};
     pthread_mutex_lock(&lock);
     last = found;

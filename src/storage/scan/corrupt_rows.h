@@ -11,7 +11,7 @@ struct kl__corrupt_row {
     int64_t found_us; /* 0 if no such row has been found */
 };
 /* Records that the row with this _seq is corrupt, sets `err` to report it, and returns KL_E_CORRUPT. */
-enum kl_rc kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err);
+kl_failure kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err);
 /* Reports the failure `rc` to read a value of the row. Only KL_E_CORRUPT is recorded, because a user can cause others,
  * such as a lack of memory. */
 enum kl_rc kl__scan_unreadable(const struct kl_table *t, int64_t seq, enum kl_rc rc, struct kl_err *err);

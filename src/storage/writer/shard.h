@@ -236,12 +236,12 @@ struct kl_shard_call {
 };
 /* Posts the call to its shard's writer thread. *c must remain valid until it has run. Returns KL_E_OVERLOADED if the
  * mailbox is full, or KL_E_SHUTTING_DOWN. */
-enum kl_rc kl_engine_call(struct kl_engine *e, struct kl_shard_call *c) KL_MUST_CHECK;
+enum kl_rc kl_engine_call(struct kl_engine *e, struct kl_shard_call *c);
 /* Posts the call like kl_engine_call, but is never rejected. Use it for cleanup. */
 void kl_engine_call_always(struct kl_engine *e, struct kl_shard_call *c);
 /* Posts a task to the query pool, which runs snapshot reads. Returns KL_E_OVERLOADED or KL_E_SHUTTING_DOWN if the task
  * is rejected. */
-enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t) KL_MUST_CHECK;
+enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t);
 /* Posts a user's task to the query pool, where users take turns. The task is never rejected, so the caller must limit
  * how many it posts. */
 void kl_engine_pool_post_for(struct kl_engine *e, struct kl_fair_task *t, struct kl_slice user);

@@ -27,9 +27,9 @@ struct kl__turn_counts {
 
 /* Works like kl_mailbox_post for a writer's mailbox. `account` is a hash or KL__EVERY_TURN. Any thread. */
 enum kl_rc kl__post_in_turn(
-    struct kl_mailbox *box, struct kl__turn_counts *counts, struct kl_task *t, uint64_t account) KL_MUST_CHECK;
+    struct kl_mailbox *box, struct kl__turn_counts *counts, struct kl_task *t, uint64_t account);
 /* Works like kl__cmd_post, for a command that takes a turn of `account`. Any thread. */
-enum kl_rc kl__cmd_post_in_turn(struct kl__cmd *c, uint64_t account) KL_MUST_CHECK;
+enum kl_rc kl__cmd_post_in_turn(struct kl__cmd *c, uint64_t account);
 
 /* One round. Only its writer thread uses it, and the fields are private to turns.c. */
 struct kl__round {

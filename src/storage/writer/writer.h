@@ -200,7 +200,7 @@ void kl__writers_stop(struct kl_engine *e);
 /* Frees the writers. Call after kl__writers_stop. */
 void kl__writers_free(struct kl_engine *e);
 /* Posts a command to its shard's writer thread. Returns KL_E_OVERLOADED or KL_E_SHUTTING_DOWN if it is rejected. */
-enum kl_rc kl__cmd_post(struct kl__cmd *c) KL_MUST_CHECK;
+enum kl_rc kl__cmd_post(struct kl__cmd *c);
 /* Posts a command like kl__cmd_post, even if the mailbox is full. */
 void kl__cmd_post_always(struct kl__cmd *c);
 /* Lets one thread wait until another thread, usually a writer thread, signals completion. */

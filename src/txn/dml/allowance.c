@@ -126,7 +126,7 @@ void kl__allowance_deinit(struct kl_allowance *a) {
     a->meter = NULL;
 }
 
-enum kl_rc kl__fail_budget(
+kl_failure kl__fail_budget(
     const struct kl_agent *agent, const struct kl_agent_usage *u, bool writes, uint64_t wanted, struct kl_err *err) {
     unsigned long long max = writes ? agent->max_writes : agent->max_reads, used = writes ? u->writes : u->reads;
     int64_t free_us = u->since_us + KL_US_PER_HOUR;

@@ -44,7 +44,7 @@ void kl__allowance_deinit(struct kl_allowance *a);
 
 /* Fails with KL_E_BUDGET for a call that needs `wanted` more rows. The message includes the time at which the budget
  * resets, and the statement that raises it. */
-enum kl_rc kl__fail_budget(
+kl_failure kl__fail_budget(
     const struct kl_agent *agent, const struct kl_agent_usage *u, bool writes, uint64_t wanted, struct kl_err *err);
 
 #endif

@@ -42,7 +42,7 @@ static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file_column
 
 /* ---- validating references ---- */
 
-static enum kl_rc reject_value(struct kl__dml *d, const struct kl_column *c, bool is_reference) {
+static kl_failure reject_value(struct kl__dml *d, const struct kl_column *c, bool is_reference) {
     kl_fail(d->err, KL_E_CONSTRAINT,
         is_reference ? "the value of column \"%s\" references a file that is not stored in table \"%s\""
                      : "column \"%s\" of table \"%s\" accepts only files",

@@ -84,7 +84,7 @@ enum kl_rc kl__index_owner(
     return r.failed ? kl_fail(err, KL_E_CORRUPT, "an index entry is corrupt") : KL_OK;
 }
 
-static enum kl_rc fail_unique(const struct kl_table *t, const char *constraint, struct kl_err *err) {
+static kl_failure fail_unique(const struct kl_table *t, const char *constraint, struct kl_err *err) {
     kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
         "duplicate key value violates unique constraint \"%s\"", constraint);
     kl_err_set_constraint(err, t->ns, t->name, constraint);

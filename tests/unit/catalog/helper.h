@@ -91,7 +91,8 @@ static inline enum kl_rc change_end(enum kl_rc rc) {
     kl_batch_clear(world.batch);
     return rc;
 }
-#define CHANGE(expr) (kl_catalog_begin(world.catalog, world.batch, NULL), kl_err_clear(&world.err), change_end(expr))
+#define CHANGE(expr)                                                                                                   \
+    (KL_MUST(kl_catalog_begin(world.catalog, world.batch, NULL) == KL_OK), kl_err_clear(&world.err), change_end(expr))
 
 /* Creates a namespace and commits the change. Returns the result code. */
 static inline enum kl_rc make_ns(const char *name) {

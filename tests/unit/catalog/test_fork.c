@@ -42,7 +42,7 @@ static enum kl_rc end_txn_change(const struct txn *t, enum kl_rc rc) {
     return rc;
 }
 #define TXN_CHANGE(t, expr)                                                                                            \
-    (kl_catalog_begin((t)->cat, (t)->batch, NULL), kl_err_clear(&world.err), end_txn_change(t, expr))
+    (KL_MUST(kl_catalog_begin((t)->cat, (t)->batch, NULL) == KL_OK), kl_err_clear(&world.err), end_txn_change(t, expr))
 
 static enum kl_rc txn_create_table(struct txn *t, const char *ns, const char *name, uint32_t *ret_id) {
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1), col("body", KL_TYPE(TEXT), 0)};
@@ -272,16 +272,17 @@ static void random_transactions(void **state) {
         switch (rand() % 6) {
         case 0:
         case 1:
-            txn_create_table(t, ns, name, &id);
+            (void)txn_create_table(t, ns, name, &id); /* a random change may be invalid */
             break;
         case 2:
-            TXN_CHANGE(t, kl_cat_drop_table(t->cat, S(ns), S(name), &world.err));
+            (void)TXN_CHANGE(t, kl_cat_drop_table(t->cat, S(ns), S(name), &world.err));
             break;
         case 3:
-            txn_alter_table(t, ns, name, alter_add(names[rand() % (int)KL_LEN(names)], KL_TYPE(INT)));
+            (void)txn_alter_table(t, ns, name,
+                alter_add(names[rand() % (int)KL_LEN(names)], KL_TYPE(INT))); /* a random change may be invalid */
             break;
         case 4:
-            txn_alter_table(t, ns, name,
+            (void)txn_alter_table(t, ns, name,
                 (struct kl_alter){.op = KL_ALTER_RENAME_TABLE, .new_name = S(names[rand() % (int)KL_LEN(names)])});
             break;
         default: {

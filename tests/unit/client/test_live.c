@@ -95,7 +95,7 @@ static int read_frame(int fd, char *ret, size_t size) {
 
 static void send_gzip(int fd, const char *text) {
     struct kl_buf packed = {0};
-    kl_gzip(kl_slice_str(text), &packed);
+    assert_int_equal(kl_gzip(kl_slice_str(text), &packed), KL_OK);
     send_frame(fd, 0x82, kl_buf_view(&packed));
     kl_buf_deinit(&packed);
 }

@@ -217,7 +217,7 @@ static void entries_reproduce_the_store(void **state) {
     struct kl_buf entry = {0};
     struct kl_commit_at at;
     snprintf(other, sizeof(other), "%s-copy", dir);
-    kl_dir_remove(other);
+    kl_dir_discard(other);
     struct kl_kv *copy = open_store(other);
     struct kl_tail *tail = kl_tail_new(store, position);
     for (int round = 0; round < 60; round++) {
@@ -258,7 +258,7 @@ static void entries_reproduce_the_store(void **state) {
     kl_tail_free(tail);
     kl_buf_deinit(&entry);
     kl_kv_close(copy);
-    kl_dir_remove(other);
+    kl_dir_discard(other);
 }
 
 static void gap_is_reported(void **state) {

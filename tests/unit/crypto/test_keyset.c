@@ -43,7 +43,7 @@ static enum kl_rc read_file(struct kl_keyset *k, const char *path) {
 static void older_files_are_readable_until_their_key_is_retired(void **state) {
     struct kl_master_key *old = master(DIGITS "00", ""), *both = master(DIGITS "01", DIGITS "00");
     struct kl_keyset *k;
-    kl_dir_remove(DIR_PATH);
+    kl_dir_discard(DIR_PATH);
     assert_int_equal(kl_dir_create(DIR_PATH, 0700, NULL), KL_OK);
     write_file(NULL, DIR_PATH "/plain");
     assert_int_equal(kl_keyset_open(old, DIR_PATH, DIR_PATH "/plain", &k, NULL), KL_OK);

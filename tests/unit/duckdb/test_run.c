@@ -613,7 +613,7 @@ static void test_file_access_is_limited_to_allowed_directories(void **state) {
     snprintf(file, sizeof(file), "%s/none/a.parquet", odd);
     expect_file(d, write, file, KL_E_IO, "");
     kl_duckdb_free(d);
-    kl_dir_remove(root);
+    kl_dir_discard(root);
 }
 
 static void test_plan_zero_is_not_cached(void **state) {

@@ -228,7 +228,7 @@ static inline void h_close(struct harness *h) {
 static inline void h_make_dir(struct harness *h, const char *name) {
     struct kl_err err;
     snprintf(h->dir, sizeof(h->dir), "%s/%s-%d", KL_TEST_TMP, name, (int)getpid());
-    kl_dir_remove(h->dir);
+    kl_dir_discard(h->dir);
     KL_ASSERT(kl_dir_create(h->dir, 0700, &err) == KL_OK);
 }
 

@@ -40,7 +40,7 @@ static struct kl_err err;
     } while (0)
 
 static int setup(void **state) {
-    kl_dir_remove(DIR_PATH);
+    kl_dir_discard(DIR_PATH);
     return kl_dir_create(FORBIDDEN, 0700, &err);
 }
 
@@ -271,7 +271,7 @@ static void faults(void **state) {
             assert_int_equal(kl_path_exists(TARGET "/data"), rc == KL_OK);
             assert_true(rc == KL_OK || rc == KL_E_IO);
         }
-        kl_dir_remove(TARGET);
+        kl_dir_discard(TARGET);
     }
 }
 

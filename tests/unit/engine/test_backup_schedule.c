@@ -72,7 +72,7 @@ static int setup(void **state) {
     now_us = NOON;
     h_make_dir(&h, "schedule");
     snprintf(backup_dir, sizeof(backup_dir), "%s.backups", h.dir);
-    kl_dir_remove(backup_dir);
+    kl_dir_discard(backup_dir);
     assert_int_equal(h_open(&h, &err), KL_OK);
     run("CREATE NAMESPACE s; CREATE TABLE s.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); INSERT INTO s.t VALUES (1)");
     return a.rc;
@@ -81,7 +81,7 @@ static int setup(void **state) {
 static int teardown(void **state) {
     (void)state;
     h_close(&h);
-    kl_dir_remove(backup_dir);
+    kl_dir_discard(backup_dir);
     return kl_dir_remove(h.dir) != KL_OK;
 }
 

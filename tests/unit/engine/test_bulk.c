@@ -26,7 +26,7 @@ static int setup(void **state) {
 static int teardown(void **state) {
     (void)state;
     h_close(&H);
-    kl_dir_remove(H.dir);
+    kl_dir_discard(H.dir);
     return 0;
 }
 

@@ -41,7 +41,7 @@ static int teardown(void **state) {
     (void)state;
     kl_fault_set(NULL);
     h_close(&H);
-    kl_dir_remove(H.dir);
+    kl_dir_discard(H.dir);
     return 0;
 }
 static void reopen(void) {
@@ -161,7 +161,7 @@ static void storages(void **state) {
     expect_error("STORAGE CHECK nope", KL_E_NOT_FOUND, "Storage 'nope' not found");
     ok("CREATE NAMESPACE a; CREATE SHARED TABLE a.t (id INT PRIMARY KEY) WITH (STORAGE_ID = 'cold')", NULL);
     expect_error("DROP STORAGE cold", KL_E_EXEC, "Cannot drop storage 'cold': 1 table(s) still using it");
-    kl_dir_remove(dir);
+    kl_dir_discard(dir);
     assert_int_equal(kl_file_write_atomic(dir, KL_S("x"), 0600, &err), KL_OK);
     ok("STORAGE CHECK cold", NULL);
     assert_int_equal(strncmp(A.text, "cold|unreachable|false|false|false|false|", 41), 0);

@@ -17,7 +17,7 @@ static struct kl_err err;
 
 /* Creates a stream with two appends, and a fork that branches off after the first append. */
 static int setup(void **state) {
-    kl_dir_remove(DIR_PATH);
+    kl_dir_discard(DIR_PATH);
     assert_int_equal(kl_kv_open(&(struct kl_kv_options){.path = DIR_PATH}, &engine.options.store, &err), KL_OK);
     in = kl__durable_scope(&engine, KL_S("ann"));
     in.batch = kl_batch_new(engine.options.store);

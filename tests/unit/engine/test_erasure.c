@@ -32,7 +32,7 @@ static int setup(void **state) {
     shift_s = 0;
     memset(&h, 0, sizeof(h));
     snprintf(h.dir, sizeof(h.dir), "%s/erasure-%d", KL_TEST_TMP, (int)getpid());
-    kl_dir_remove(h.dir);
+    kl_dir_discard(h.dir);
     return h_open(&h, &err) != KL_OK;
 }
 

@@ -98,7 +98,7 @@ static int teardown(void **state) {
         kl_buf_deinit(&leader_events.text[i]);
         kl_buf_deinit(&follower_events.text[i]);
     }
-    kl_dir_remove(follower.dir);
+    kl_dir_discard(follower.dir);
     return kl_dir_remove(leader.dir) != KL_OK;
 }
 

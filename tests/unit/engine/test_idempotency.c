@@ -46,7 +46,7 @@ static int setup(void **state) {
 static int teardown(void **state) {
     (void)state;
     h_close(&H);
-    kl_dir_remove(H.dir);
+    kl_dir_discard(H.dir);
     kl_clock_set_ops(NULL);
     return 0;
 }

@@ -83,7 +83,7 @@ static int teardown(void **state) {
     (void)state;
     released = true;
     h_close(&h);
-    kl_dir_remove(h.dir);
+    kl_dir_discard(h.dir);
     return 0;
 }
 

@@ -77,7 +77,7 @@ static bool copy_segment(struct kl_backup *old, struct kl_backup *new, uint32_t 
 static void copy_edited(const char *from, const char *to, edit_record *edit, void *ctx) {
     struct kl_err err;
     struct kl_backup *old, *new;
-    kl_dir_remove(to);
+    kl_dir_discard(to);
     assert_int_equal(kl_backup_open(&anywhere, from, &old, &err), KL_OK);
     assert_int_equal(kl_backup_create(&anywhere, to, &new, &err), KL_OK);
     for (uint32_t i = 1; i <= kl_backup_n_files(old); i++) {
@@ -110,7 +110,7 @@ static void verify_prints_no_control_characters(void **state) {
     uint32_t number;
     char path[400];
     snprintf(path, sizeof(path), "%s.escape", h.dir);
-    kl_dir_remove(path);
+    kl_dir_discard(path);
     assert_int_equal(kl_backup_create(&anywhere, path, &b, &err), KL_OK);
     assert_int_equal(kl_backup_out_new(b, &out, &number, &err), KL_OK);
     assert_int_equal(kl_backup_out_end(out, &err), KL_OK);
@@ -118,7 +118,7 @@ static void verify_prints_no_control_characters(void **state) {
     assert_int_equal(kl_backup_finish(b, &about, &err), KL_OK);
     kl_backup_close(b);
     assert_int_equal(kl_engine_verify_backup(path, NULL, &silent_report, &err), KL_OK);
-    kl_dir_remove(path);
+    kl_dir_discard(path);
 }
 
 struct seq_edit {
@@ -140,7 +140,7 @@ static void seq_out_of_range_is_corruption(void **state) {
     char good[400], bad[424], sql[600];
     struct kl_err err;
     snprintf(good, sizeof(good), "%s.backup", h.dir);
-    kl_dir_remove(good);
+    kl_dir_discard(good);
     root("CREATE NAMESPACE b");
     root("CREATE TABLE b.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
     root("INSERT INTO b.t VALUES (1), (2)");
@@ -157,9 +157,9 @@ static void seq_out_of_range_is_corruption(void **state) {
         }
         root("INSERT INTO b.t VALUES (3)");
         root("DELETE FROM b.t WHERE id = 3");
-        kl_dir_remove(bad);
+        kl_dir_discard(bad);
     }
-    kl_dir_remove(good);
+    kl_dir_discard(good);
     h_close(&h);
     assert_int_equal(h_open(&h, &err), KL_OK);
     root("SELECT count(*) FROM b.t");
@@ -198,7 +198,7 @@ static void invalid_schedule_is_corruption(void **state) {
     char good[400], bad[400], sql[600];
     snprintf(good, sizeof(good), "%s.all", h.dir);
     snprintf(bad, sizeof(bad), "%s.crafted", h.dir);
-    kl_dir_remove(good);
+    kl_dir_discard(good);
     snprintf(sql, sizeof(sql), "BACKUP DATABASE TO '%s'", good);
     assert_memory_equal(outcome(sql), "completed", 9);
     for (size_t i = 0; i < KL_LEN(impossible); i++) {
@@ -206,8 +206,8 @@ static void invalid_schedule_is_corruption(void **state) {
         snprintf(sql, sizeof(sql), "RESTORE DATABASE FROM '%s'", bad);
         assert_memory_equal(outcome(sql), "failed", 6);
     }
-    kl_dir_remove(good);
-    kl_dir_remove(bad);
+    kl_dir_discard(good);
+    kl_dir_discard(bad);
 }
 
 /* ---- random corruption ---- */
@@ -271,7 +271,7 @@ static void server_survives_corrupt_records(void **state) {
     root("DELETE FROM f.s WHERE id = 8");
     snprintf(good, sizeof(good), "%s.all", h.dir);
     snprintf(bad, sizeof(bad), "%s.crafted", h.dir);
-    kl_dir_remove(good);
+    kl_dir_discard(good);
     snprintf(sql, sizeof(sql), "BACKUP DATABASE f TO '%s'", good);
     assert_memory_equal(outcome(sql), "completed", 9);
     for (uint64_t i = 0; i < ROUNDS; i++) {
@@ -289,8 +289,8 @@ static void server_survives_corrupt_records(void **state) {
     assert_memory_equal(outcome(sql), "completed", 9);
     root("SELECT count(*) FROM f.s");
     assert_string_equal(a.text, "39\n");
-    kl_dir_remove(good);
-    kl_dir_remove(bad);
+    kl_dir_discard(good);
+    kl_dir_discard(bad);
 }
 
 static int start(void **state) {

@@ -143,7 +143,7 @@ static void a_late_timer_is_a_problem(void **state) {
     is_released = true;
     WAIT_FOR(!reports_late_timer(&h));
     h_close(&h);
-    kl_dir_remove(h.dir);
+    kl_dir_discard(h.dir);
 }
 
 #define TEST(f) cmocka_unit_test_setup_teardown(f, setup, teardown)

@@ -381,7 +381,7 @@ static void run_with(unsigned writers, size_t bulk_ops, int n_txns) {
     }
     free(a);
     h_close(&H);
-    kl_dir_remove(H.dir);
+    kl_dir_discard(H.dir);
 }
 
 static void one_writer(void **state) { run_with(1, 0, 600); }

@@ -107,7 +107,7 @@ static inline struct kl_val random_value(struct kl_type t, struct kl_arena *a, s
 static inline const char *clean_test_dir(const char *name) {
     static char path[512];
     snprintf(path, sizeof(path), "%s/store-%s-%d", KL_TEST_TMP, name, (int)getpid());
-    kl_dir_remove(path);
+    kl_dir_discard(path);
     return path;
 }
 

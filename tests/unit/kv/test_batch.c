@@ -378,7 +378,7 @@ static void test_numbers_and_ranges(void **state) {
     kl_layout_deinit(&numbered_layout);
     for (int i = 0; i < 2; i++) {
         kl_kv_close(stores[i]);
-        kl_dir_remove(dirs[i]);
+        kl_dir_discard(dirs[i]);
     }
 }
 
@@ -591,6 +591,6 @@ int main(void) {
     kl_batch_free(batch);
     kl_batch_free(NULL);
     kl_kv_close(store);
-    kl_dir_remove(store_dir);
+    kl_dir_discard(store_dir);
     return failures;
 }

@@ -157,7 +157,7 @@ static void test_bulk_commit_matches_ordinary_commit(void **state) {
     kl_layout_deinit(&layout);
     kl_kv_close(plain);
     kl_kv_close(bulk);
-    kl_dir_remove(other);
+    kl_dir_discard(other);
 }
 
 /* ---- atomicity ---- */
@@ -565,7 +565,7 @@ static void test_flush_waits_after_a_failed_flush(void **state) {
 }
 
 static int clean_up(void **state) {
-    kl_dir_remove(store_dir);
+    kl_dir_discard(store_dir);
     return 0;
 }
 

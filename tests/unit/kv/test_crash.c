@@ -154,7 +154,7 @@ enum { LOGGED = 100, LOG_ROW = 1000 };
 
 /* Creates a store with 100 synced commits of one 1 KB row each, all of which exist only in the write-ahead log. */
 static void create_log(void) {
-    kl_dir_remove(store_dir);
+    kl_dir_discard(store_dir);
     struct kl_kv *s = open_store(store_dir);
     struct kl_batch *b = kl_batch_new(s);
     for (int i = 0; i < LOGGED; i++) {
@@ -354,7 +354,7 @@ static void test_flush_without_a_log_is_atomic(void **state) {
             assert_int_equal(kl_kv_get(s, NULL, i, KL_S("after"), &p, NULL), KL_E_NOT_FOUND);
         }
         kl_kv_close(s);
-        kl_dir_remove(store_dir);
+        kl_dir_discard(store_dir);
     }
 }
 
@@ -436,7 +436,7 @@ static void test_range_is_reclaimed_with_a_log(void **state) {
 }
 
 static int clean_up(void **state) {
-    kl_dir_remove(store_dir);
+    kl_dir_discard(store_dir);
     return 0;
 }
 

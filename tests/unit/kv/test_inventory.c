@@ -182,7 +182,7 @@ static void test_interrupted_creation(void **state) {
 }
 
 static int clean_up(void **state) {
-    kl_dir_remove(store_dir);
+    kl_dir_discard(store_dir);
     return 0;
 }
 

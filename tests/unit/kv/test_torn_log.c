@@ -70,7 +70,7 @@ static int clean_up(void **state) {
     kl_buf_deinit(&crash.log);
     kl_buf_deinit(&crash.inventory);
     memset(&crash, 0, sizeof(crash));
-    kl_dir_remove(store_dir);
+    kl_dir_discard(store_dir);
     return 0;
 }
 

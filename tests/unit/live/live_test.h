@@ -51,7 +51,7 @@ static inline void world_close(void) {
     kl_tokens_free(W.h.tokens);
     kl_catalog_close(W.h.catalog);
     kl_kv_close(W.h.store);
-    kl_dir_remove(W.h.dir);
+    kl_dir_discard(W.h.dir);
 }
 
 /* Runs SQL as a user and returns the result text, which is valid until the next statement. Fails the test on error. */

@@ -127,7 +127,7 @@ static int start(void **state) {
     memset(&server, 0, sizeof server);
     server.fd = listener_open(&server.port);
     struct kl_object_store_config c = config();
-    kl_dir_remove(DIR_PATH);
+    kl_dir_discard(DIR_PATH);
     return kl_dir_create(DIR_PATH, 0700, &err) != KL_OK || kl_object_store_open(&c, &store, &err) != KL_OK;
 }
 

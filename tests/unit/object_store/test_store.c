@@ -55,7 +55,7 @@ static int open_store(void **state) {
     struct kl_object_store_config c;
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
-    kl_dir_remove(DIR_PATH);
+    kl_dir_discard(DIR_PATH);
     OK(kl_dir_create(DIR_PATH, 0700, &err));
     OK(kl_object_store_read_config(&t, &arena, &c, &err));
     c.part_bytes = PART_BYTES;

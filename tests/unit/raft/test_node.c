@@ -197,7 +197,7 @@ static int end_cluster(void **state) {
     for (size_t i = 0; i < MEMBERS; i++) {
         stop(&engines[i]);
         assert_false(engines[i].failed);
-        kl_dir_remove(engines[i].dir);
+        kl_dir_discard(engines[i].dir);
         pthread_mutex_destroy(&engines[i].lock);
     }
     return 0;
@@ -577,7 +577,7 @@ static void a_wiped_node_does_not_start_a_second_cluster(void **state) {
     start_all();
     write_some(10);
     stop(&engines[0]);
-    kl_dir_remove(engines[0].dir);
+    kl_dir_discard(engines[0].dir);
     engines[0].n = 0;
     engines[0].applied = (struct kl_position){0};
     start(&engines[0]);
@@ -603,7 +603,7 @@ static bool is_voter(struct engine *e) {
 
 static void lose_data(struct engine *e) {
     stop(e);
-    kl_dir_remove(e->dir);
+    kl_dir_discard(e->dir);
     e->n = 0;
     e->applied = (struct kl_position){0};
     start(e);

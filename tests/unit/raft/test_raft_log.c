@@ -129,7 +129,7 @@ static int setup(void **state) {
     failures = 0;
     may_fail = false;
     log_ = NULL;
-    kl_dir_remove(LOG_DIR);
+    kl_dir_discard(LOG_DIR);
     reopen();
     return 0;
 }

@@ -89,7 +89,7 @@ static inline bool word(struct parser *p, const char *w) {
 }
 
 /* Prints the position of a syntax error and aborts. Never returns. */
-static inline enum kl_rc bad(struct parser *p) {
+static inline kl_failure bad(struct parser *p) {
     fprintf(stderr, "syntax error in test expression at: %s\n", p->at);
     abort();
 }

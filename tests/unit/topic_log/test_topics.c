@@ -157,8 +157,8 @@ static void acknowledge(const char *topic, const char *group, uint64_t consumer,
 static void a_row_becomes_a_message(void **state) {
     (void)state;
     uint32_t id;
-    make_ns("app");
-    make_table("app", "notes", &id);
+    assert_int_equal(make_ns("app"), KL_OK);
+    assert_int_equal(make_table("app", "notes", &id), KL_OK);
     create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .filter = "body <> 'no'"});
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_UPDATE, .payload = KL_PAYLOAD_DIFF});
@@ -186,8 +186,8 @@ static void a_transaction_reuses_the_conditions_that_a_writer_compiled(void **st
     (void)state;
     uint32_t id;
     const char *text = "body <> 'no'";
-    make_ns("app");
-    make_table("app", "notes", &id);
+    assert_int_equal(make_ns("app"), KL_OK);
+    assert_int_equal(make_table("app", "notes", &id), KL_OK);
     create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .filter = text});
     struct kl_table *t = get_table("app", "notes");
@@ -221,8 +221,8 @@ static void a_transaction_reuses_the_conditions_that_a_writer_compiled(void **st
 static void acknowledged_messages_are_not_redelivered(void **state) {
     (void)state;
     uint32_t id;
-    make_ns("app");
-    make_table("app", "notes", &id);
+    assert_int_equal(make_ns("app"), KL_OK);
+    assert_int_equal(make_table("app", "notes", &id), KL_OK);
     create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .payload = KL_PAYLOAD_KEY});
     struct kl_table *t = get_table("app", "notes");
@@ -248,15 +248,15 @@ static void acknowledged_messages_are_not_redelivered(void **state) {
 static void messages_outlive_their_table(void **state) {
     (void)state;
     uint32_t id;
-    make_ns("app");
-    make_table("app", "notes", &id);
+    assert_int_equal(make_ns("app"), KL_OK);
+    assert_int_equal(make_table("app", "notes", &id), KL_OK);
     create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT});
     struct kl_table *t = get_table("app", "notes");
     write_row(t, KL_CHANGE_INSERT, "ann", 1, "old", NULL);
     kl_table_unref(t);
     struct kl_alter rename = alter_rename("body", "text");
-    alter("app", "notes", &rename, NULL);
+    assert_int_equal(alter("app", "notes", &rename, NULL), KL_OK);
     refresh_sources();
     t = get_table("app", "notes");
     write_row(t, KL_CHANGE_INSERT, "ann", 2, "new", NULL);
@@ -272,8 +272,8 @@ static void messages_outlive_their_table(void **state) {
 static void one_users_messages_stay_in_order(void **state) {
     (void)state;
     uint32_t id;
-    make_ns("app");
-    make_table("app", "notes", &id);
+    assert_int_equal(make_ns("app"), KL_OK);
+    assert_int_equal(make_table("app", "notes", &id), KL_OK);
     create_topic("events", 7);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .payload = KL_PAYLOAD_KEY});
     struct kl_table *t = get_table("app", "notes");
@@ -305,7 +305,7 @@ static void one_users_messages_stay_in_order(void **state) {
 /* Checks that failed commits and rolled-back statements do not use up offsets. */
 static void a_failed_commit_leaves_no_gap(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op result,
@@ -329,8 +329,8 @@ static void a_failed_commit_leaves_no_gap(void **state) {
 static void a_failed_commit_does_not_lose_the_schema(void **state) {
     (void)state;
     uint32_t id;
-    make_ns("app");
-    make_table("app", "notes", &id);
+    assert_int_equal(make_ns("app"), KL_OK);
+    assert_int_equal(make_table("app", "notes", &id), KL_OK);
     create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT});
     struct kl_table *t = get_table("app", "notes");
@@ -352,7 +352,7 @@ static void a_failed_commit_does_not_lose_the_schema(void **state) {
  * the claim. */
 static void only_one_commit_acknowledges_a_claimed_message(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .value = KL_S("1")};
@@ -376,7 +376,7 @@ static void only_one_commit_acknowledges_a_claimed_message(void **state) {
  * the leases of all groups of the topic. */
 static void an_unrelated_failed_commit_loses_no_acknowledgment(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 1);
     for (int i = 0; i < 3; i++) {
         struct kl_topic *t = get_topic("events");
@@ -416,7 +416,7 @@ static enum kl_rc store_start_position(void *ctx, struct kl_err *err) {
 /* Checks that only the first consume creates the group, even if the topic is empty and the server restarts. */
 static void a_group_of_an_empty_topic_is_created_once(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 1);
     for (int i = 0; i < 3; i++) {
         struct kl_topic *t = get_topic("events");
@@ -442,7 +442,7 @@ static struct kl_slice message_key(const struct kl_topic *t, uint64_t offset, st
 /* Checks that several acknowledgments for one group and partition in the same commit write a single record. */
 static void acknowledgments_of_a_commit_write_one_record(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .value = KL_S("1")};
@@ -470,7 +470,7 @@ static void acknowledgments_of_a_commit_write_one_record(void **state) {
  * the second partition is corrupt. */
 static void a_failed_consume_releases_its_leases(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 2);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .key = KL_S("d"), .value = KL_S("1")};
@@ -511,7 +511,7 @@ static void count_groups(void *ctx, const struct kl_topic_group *g) {
 /* Checks that corrupt messages do not prevent listing groups, reading statistics or searching by time. */
 static void a_corrupt_message_does_not_hide_groups(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .value = KL_S("1")};
@@ -545,7 +545,7 @@ static void a_corrupt_message_does_not_hide_groups(void **state) {
 /* Checks that groups that exist only on disk count toward the limit on consumer groups. */
 static void stored_groups_count_toward_the_limit(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_buf key = {0};
@@ -573,7 +573,7 @@ static void stored_groups_count_toward_the_limit(void **state) {
 /* Checks that a search by time succeeds while the oldest messages are being removed. */
 static void a_time_is_found_while_messages_are_removed(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .value = KL_S("1")};
@@ -594,7 +594,7 @@ static void a_time_is_found_while_messages_are_removed(void **state) {
 /* Checks retention by size, and that offsets survive a restart after all messages are trimmed. */
 static void retention_removes_the_oldest_messages(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     char value[1000];
@@ -650,7 +650,7 @@ static void expect_peek(
  * platform: "a" maps to 1 and "d" to 0. */
 static void reading_without_a_group_merges_partitions_by_time(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 2);
     static _Atomic int64_t skipped_ns;
     kl_skipped_ns = &skipped_ns;
@@ -683,7 +683,7 @@ static void count_wake(struct kl_topic_waiter *w) {
  * the rest. */
 static void a_commit_wakes_the_waiters_of_its_partition(void **state) {
     (void)state;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 2);
     publish("events", "a", "x");
     struct kl_topic *t = get_topic("events");
@@ -709,8 +709,8 @@ static void a_commit_wakes_the_waiters_of_its_partition(void **state) {
 static void an_erased_user_leaves_no_message(void **state) {
     (void)state;
     uint32_t id;
-    make_ns("app");
-    make_table("app", "notes", &id);
+    assert_int_equal(make_ns("app"), KL_OK);
+    assert_int_equal(make_table("app", "notes", &id), KL_OK);
     create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .payload = KL_PAYLOAD_KEY});
     struct kl_table *t = get_table("app", "notes");
@@ -731,7 +731,7 @@ static void an_erased_user_leaves_no_message(void **state) {
 static void bad_input_is_an_error(void **state) {
     (void)state;
     uint32_t id;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 2);
     struct kl_topic_options none = options_of(0), many = options_of(100000);
     assert_int_equal(CHANGE(kl_cat_create_topic(world.catalog, KL_S("app"), KL_S("a"), &none, 1, &id, &world.err)),
@@ -789,7 +789,7 @@ static size_t drain(const char *group) {
 
 /* Also checks that the later acknowledgments survive a restart, and are deleted with their group. */
 static void an_unacknowledged_message_does_not_stop_later_ones(void **state) {
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     create_topic("events", 1);
     publish_many("", 100001);
     consume_as("events", "g", 1, 1);
@@ -808,7 +808,7 @@ static void create_fair_topic(uint64_t retention_bytes) {
     struct kl_topic_options o = options_of(1);
     o.fair = true;
     o.retention_bytes = retention_bytes;
-    make_ns("app");
+    assert_int_equal(make_ns("app"), KL_OK);
     OK(CHANGE(kl_cat_create_topic(world.catalog, KL_S("app"), KL_S("events"), &o, 1, &id, &world.err)));
 }
 

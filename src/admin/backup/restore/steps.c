@@ -482,7 +482,7 @@ void kl__restore_deinit(struct kl__restore_run *run) {
 
     char stage[KL_BACKUP_PATH_MAX];
     kl__backup_stage(run->engine, kl__job_id(run->job), stage);
-    kl_dir_remove(stage);
+    kl_dir_discard(stage);
 }
 
 static bool is_auth_users(const char *ns, const char *name) {

@@ -399,7 +399,8 @@ static enum kl_rc empty_storage(struct kl__erase *x, struct kl__file_erasure *fi
     KL_TRY(check_stop(x, err));
     enum kl_rc rc = kl__garbage_clear_for_user(x->engine, s->id, x->scope.user, READERS_MS, x->stop, err);
     if (rc != KL_OK) { /* remove the locally cached copies of the files even if the storage has failed */
-        kl__garbage_each(x->engine, drop_copy, &copies, &ignored);
+        /* The job fails or runs again because of the first error. */
+        (void)kl__garbage_each(x->engine, drop_copy, &copies, &ignored);
     }
     x->garbage_remains = x->garbage_remains || rc == KL_E_CLUSTER_UNAVAILABLE;
     if (rc != KL_OK && rc != KL_E_CLUSTER_UNAVAILABLE) {

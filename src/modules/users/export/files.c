@@ -79,7 +79,8 @@ static enum kl_rc respell_dir(void *ctx, const char *name) {
  * export directory, because a lookup by name could find another user's on a disk that ignores case. */
 static void respell_dirs(struct kl_engine *e) {
     if (kl__spelling_in_use() == KL__SPELLING_CURRENT) {
-        each_dir(e, respell_dir, e);
+        /* The visitor logs its own failures. */
+        (void)each_dir(e, respell_dir, e);
     }
 }
 
@@ -533,7 +534,8 @@ static enum kl_rc sweep_dir(void *ctx, const char *name) {
 
 void kl__exports_sweep(struct kl_engine *e) {
     struct kl_err err = {0};
-    each_dir(e, sweep_dir, e);
+    /* The visitor logs its own failures. */
+    (void)each_dir(e, sweep_dir, e);
     if (kl__exports_sweep_objects(e, &err) != KL_OK && !e->stopping) {
         kl_log_warn(TARGET, "could not remove the expired exports of a placement: %s", err.msg);
     }
