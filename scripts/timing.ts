@@ -27,15 +27,20 @@ type Rules = [pattern: RegExp, fault: string][];
 // The rules for TypeScript apply to the name of a called function, and to the text of a string or pattern.
 const CALL_RULES: Rules = [
   [/\.setDefault\w*Timeout$|^AbortSignal\.timeout$/g, TIMEOUT],
-  [/^(sleep|delay|setTimeout|Atomics\.wait)$|\.waitForTimeout$/g, SLEEP],
+  [/^(sleep|delay|setTimeout|Atomics\.wait|scheduler\.wait)$|\.waitForTimeout$/g, SLEEP],
   [/^process\.(cpuUsage|resourceUsage)$|\b(cpuMs|threadCpuNs|cpuNs)$/g, CPU],
   [/^process\.memoryUsage/g, MEMORY],
   [/^(performance\.now|process\.hrtime|assertTiming)/g, ELAPSED],
 ];
 const STRING_RULES: Rules = [
   [SQL_SLEEP, SLEEP],
-  [/\b(schedstat|process_cpu_seconds_total|cpu_usage_percent)\b/g, CPU],
-  [/\b(VmRSS|VmHWM|RssAnon|statm|smaps|process_resident_memory|memory_rss_)/g, MEMORY],
+  [/\bschedstat\b/g, CPU],
+  [/\b(VmRSS|VmHWM|RssAnon|statm|smaps)/g, MEMORY],
+];
+// Only the tests of monitoring may name these metrics.
+const METRIC_RULES: Rules = [
+  [/\b(process_cpu_seconds_total|cpu_usage_percent)\b/g, CPU],
+  [/\b(process_resident_memory|memory_rss_)/g, MEMORY],
 ];
 const C_RULES: Rules = [
   [/\b(u|nano)?sleep\(/g, SLEEP],
@@ -142,6 +147,7 @@ function checkNode(file: string, source: string, node: Node): void {
     if (node.callee.name === 'eventually' && node.arguments.length > 1) report(file, source, node.start, TIMEOUT);
   } else if (['StringLiteral', 'TemplateElement', 'RegExpLiteral'].includes(node.type)) {
     checkText(file, source, STRING_RULES, node);
+    if (!file.startsWith('tests/it/monitoring/')) checkText(file, source, METRIC_RULES, node);
   } else if (node.type === 'BinaryExpression' && USES_ELAPSED_TIME.test(source.slice(node.start, node.end))) {
     report(file, source, node.start, ELAPSED);
   } else if (node.type === 'ObjectExpression' && hasOwnTimeout(node)) {

@@ -2,4 +2,5 @@
 #include "base/self_check.h"
 
 bool kl_self_checks;
+int kl_backstop_scale = 1;
 const _Atomic int64_t *kl_skipped_ns;

@@ -12,7 +12,7 @@
 #include <stdlib.h>
 #include <sys/time.h>
 
-/* A row iterator with max_deleted set reads no more blocks from disk after the backstop of this many steps. */
+/* A row iterator with max_deleted set fails once its reads from disk exceed this many steps. */
 #define BRIEF_STEPS 5000000
 #define SKIPPED_MIN 128                 /* an iterator that steps over fewer deleted entries does not count as slow */
 #define SKIPPED_DUE ((uint64_t)1 << 20) /* number of skipped entries between two attempts to compact an index */
@@ -27,8 +27,9 @@ struct kl_iter {
     struct kl_snapshot *latest;
     struct kl_key prefix, lower, upper; /* the read options point into these buffers */
     uint64_t moves;                     /* seeks and steps so far */
+    int64_t read_steps_left;            /* see BRIEF_STEPS */
     bool failed;                        /* the iterator is empty, because of fault injection or is_declined */
-    bool is_declined;                   /* see kl_batch__declines_iterator */
+    bool is_declined;                   /* see kl_batch__declines_iterator and BRIEF_STEPS */
 };
 
 static void copy_key(struct kl_key *k, struct kl_slice from) {
@@ -86,7 +87,9 @@ static struct kl_iter *new_iter(struct kl_kv *s, const struct kl_iter_options *o
     }
     rocksdb_readoptions_set_fill_cache(it->base.read, !options->reads_once);
     rocksdb_readoptions_set_max_skippable_internal_keys(it->base.read, options->max_deleted);
+    it->read_steps_left = INT64_MAX;
     if (options->max_deleted > 0 && options->cf == KL_CF_ROW) {
+        it->read_steps_left = BRIEF_STEPS;
         /* Also set a deadline, because one step can decompress many large rows, including deleted ones that the caller
          * never sees. */
         struct timeval now; /* RocksDB compares the deadline with the wall clock */
@@ -160,13 +163,21 @@ void kl_iter_narrow(struct kl_iter *it, struct kl_slice from, struct kl_slice to
     }
 }
 
-static void count_move(struct kl_iter *it, enum kl_kv__steps steps) {
+/* Counts a move, and returns the meter for end_move. */
+static uint64_t begin_move(struct kl_iter *it, enum kl_kv__steps steps) {
     it->moves++;
     kl_kv__count_keys(1, steps);
+    return kl_meter.steps;
+}
+
+/* Charges the iterator for the move's reads from disk. Nothing else counts steps during a move over rows. */
+static void end_move(struct kl_iter *it, uint64_t steps_before) {
+    it->read_steps_left -= (int64_t)(kl_meter.steps - steps_before);
+    it->is_declined |= it->read_steps_left < 0;
 }
 
 void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
-    count_move(it, KL_KV__SEEK_STEPS);
+    const uint64_t steps = begin_move(it, KL_KV__SEEK_STEPS);
     struct kl_slice first = kl_key_view(&it->prefix);
     struct kl_slice to = kl_slice_cmp(key, first) < 0 ? first : key;
     if (it->overlay) {
@@ -174,41 +185,45 @@ void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
     } else {
         kl_kv__skip_seek(&it->base, to);
     }
+    end_move(it, steps);
 }
 
 void kl_iter_seek_first(struct kl_iter *it) { kl_iter_seek(it, kl_key_view(&it->prefix)); }
 
 void kl_iter_seek_last(struct kl_iter *it) {
-    count_move(it, KL_KV__SEEK_STEPS);
+    const uint64_t steps = begin_move(it, KL_KV__SEEK_STEPS);
     if (it->overlay) {
         kl_overlay__seek_last(it->overlay);
     } else {
         kl_kv__skip_seek_last(&it->base);
     }
+    end_move(it, steps);
 }
 
 void kl_iter_next(struct kl_iter *it) {
-    count_move(it, KL_KV__NEXT_STEPS);
+    const uint64_t steps = begin_move(it, KL_KV__NEXT_STEPS);
     KL_ASSERT(kl_iter_valid(it));
     if (it->overlay) {
         kl_overlay__next(it->overlay);
     } else {
         kl_kv__skip_step(&it->base, false);
     }
+    end_move(it, steps);
 }
 
 void kl_iter_prev(struct kl_iter *it) {
-    count_move(it, KL_KV__NEXT_STEPS);
+    const uint64_t steps = begin_move(it, KL_KV__NEXT_STEPS);
     KL_ASSERT(kl_iter_valid(it));
     if (it->overlay) {
         kl_overlay__prev(it->overlay);
     } else {
         kl_kv__skip_step(&it->base, true);
     }
+    end_move(it, steps);
 }
 
 bool kl_iter_valid(struct kl_iter *it) {
-    return it->overlay ? kl_overlay__valid(it->overlay) : kl_kv__skip_valid(&it->base);
+    return !it->is_declined && (it->overlay ? kl_overlay__valid(it->overlay) : kl_kv__skip_valid(&it->base));
 }
 
 struct kl_slice kl_iter_key(struct kl_iter *it) {

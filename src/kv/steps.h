@@ -9,7 +9,7 @@ enum kl_kv__steps {
     KL_KV__SEEK_STEPS = 2000,  /* any other lookup, or the creation of an iterator */
     KL_KV__NEXT_STEPS = 300,   /* a step of an iterator, also over a deleted key */
     KL_KV__WRITE_STEPS = 500,  /* an operation of a batch, besides one step for each byte */
-    KL_KV__SCAN_STEPS = 10,    /* a look at an operation of a batch */
+    KL_KV__SCAN_STEPS = 10,    /* examining an operation of a batch */
     KL_KV__SORT_STEPS = 200,   /* sorting one of them */
     /* A read that misses the block cache, besides one step for each byte. It is the latency of a slow SSD, because the
      * kernel's cache may not have the block either. */

@@ -21,6 +21,7 @@
  *
  * README.md explains why these steps neither skip nor repeat a change. */
 #include "auth/changes.h"
+#include "base/meter_cpu.h"
 #include "live/load.h"
 #include "live/rerun.h"
 #include "storage/writer/closed_tables.h"
@@ -350,10 +351,10 @@ void kl_live__sub_update_claims(struct kl_live__sub *s, struct kl_slice claims, 
         return;
     }
 
-    if (begun->ns == 0) {
-        *begun = kl_meter_mark();
+    if (begun->steps == 0) { /* the loop has at least planned this subscription */
+        *begun = kl_meter_cpu_mark();
     }
-    if (kl_meter_since(*begun) > CLAIMS_STEPS) {
+    if (kl_meter_cpu_since(*begun) > CLAIMS_STEPS) {
         kl_live__sub_end_retryable(s, "SUBSCRIPTION_FAILED", KL_S("the user's claims have changed; subscribe again"));
         return;
     }

@@ -35,8 +35,8 @@
 #define TIME_SHARE 5
 #define BURST_NS (25 * 1000000)
 #define TEST_STEPS 100 /* the fixed cost of testing one row for one group */
-/* The most that is charged for such a test. Only the backstop exceeds it, if the thread was descheduled. */
-#define TEST_STEPS_MAX 1000000
+/* Maximum time charged for matching one row; a longer time means that the thread was descheduled. */
+#define TEST_NS_MAX 1000000
 /* marks a partition (in its `steps` field) whose live queries must all read the rest of the current commit from
  * storage */
 #define ALL_LOST INT64_MIN
@@ -146,9 +146,8 @@ static bool awaits_deletion(const struct kl_live__group *g) {
  * one matches. Returns KL_E_DECLINED as test_row does, or if the group's lane has no time left. */
 static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_live__group *g,
     const struct kl_live__versions *v, bool *ret_old_matches, bool *ret_new_matches, struct kl_err *err) {
-    int64_t *paid_until_ns = &r->paid_until_ns[g->lane];
-    const struct kl_meter_mark begun = kl_meter_mark();
-    if (!has_time_left(r, g, begun.ns)) {
+    int64_t *paid_until_ns = &r->paid_until_ns[g->lane], began_ns = kl_clock_mono_ns();
+    if (!has_time_left(r, g, began_ns)) {
         return KL_E_DECLINED;
     }
 
@@ -163,8 +162,8 @@ static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_liv
     kl_arena_rewind(&r->arena, mark);
 
     kl_meter_add(TEST_STEPS);
-    int64_t steps = is_metered(g) ? kl_meter_since(begun) : 0;
-    *paid_until_ns = KL_MAX(*paid_until_ns, begun.ns) + TIME_SHARE * KL_MIN(steps, TEST_STEPS_MAX);
+    int64_t took_ns = is_metered(g) ? KL_MIN(kl_clock_mono_ns() - began_ns, TEST_NS_MAX) : 0;
+    *paid_until_ns = KL_MAX(*paid_until_ns, began_ns) + TIME_SHARE * took_ns;
     return rc;
 }
 

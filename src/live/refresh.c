@@ -9,6 +9,7 @@
  *
  * If maintenance fails, a complete run decides the result or the error. */
 #include "live/refresh.h"
+#include "base/meter_cpu.h"
 
 #include "base/self_check.h"
 #include "catalog/account_table.h"
@@ -155,10 +156,10 @@ static enum kl_rc admit_viewer(struct run *r, struct kl_live__viewer *v, struct 
         return KL_OK;
     }
 
-    const struct kl_meter_mark begun = kl_meter_mark();
+    const struct kl_meter_mark begun = kl_meter_cpu_mark();
     r->viewer = v;
     enum kl_rc rc = execute(r, v, (struct kl_query_run){.evaluate = test_viewer, .timeout_ms = ADMISSION_MS});
-    steps += VIEWER_STEPS + kl_meter_since(begun);
+    steps += VIEWER_STEPS + kl_meter_cpu_since(begun);
     kl_map_put(spent, user, (void *)steps);
     if (steps > ADMISSION_STEPS) {
         kl_admission_free(v->admission);

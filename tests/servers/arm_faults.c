@@ -1,5 +1,5 @@
 /* Arms the fault points that are listed in KALAMDB_FAULT (see base/fault.h), enables the self-checks and applies
- * KALAMDB_MAX_DELETED, before main() runs. Only the test servers link this file.
+ * KALAMDB_MAX_DELETED and KALAMDB_RELEASED_BACKSTOPS, before main() runs. Only the test servers link this file.
  *
  * If KALAMDB_FAULT_FILE is set, that file has the list instead, and a test can replace it while the server runs. */
 #include "base/fault.h"
@@ -45,6 +45,7 @@ __attribute__((constructor)) static void arm_faults(void) {
     kl_fault_set(getenv("KALAMDB_FAULT"));
     kl_self_checks = true;
     kl_thread_violation_aborts = true;
+    kl_backstop_scale = getenv("KALAMDB_RELEASED_BACKSTOPS") != NULL ? 1 : KL_TEST_BACKSTOP_SCALE;
 
     char *path = getenv("KALAMDB_FAULT_FILE");
     if (path != NULL) {

@@ -2,6 +2,7 @@
  *
  * The build renames the main() of each file and lists the files in FILES_DEF. A test receives its own name as argv[0],
  * and can start a copy of itself by executing /proc/self/exe with that name. */
+#include "base/self_check.h"
 #include "os/os.h"
 
 #include <glob.h>
@@ -47,6 +48,7 @@ int main(int argc, char **argv) {
     /* The runner sets this variable for `make test`. The cmocka of Debian 12 does not read it. */
     cmocka_set_skip_filter(getenv("CMOCKA_SKIP_FILTER"));
     kl_thread_violation_aborts = true;
+    kl_backstop_scale = KL_TEST_BACKSTOP_SCALE;
 
     size_t n_files = sizeof files / sizeof files[0];
     for (int arg = 0; arg < argc && arg < 2; arg++) {

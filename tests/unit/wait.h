@@ -13,7 +13,7 @@ constexpr int MAX_POLLS = PATIENCE_MS * 1000 / POLL_INTERVAL_US;
 
 /* Varies the order of concurrent events by a delay. The test must pass for any delay, including none. */
 static inline void jitter(useconds_t delay_us) {
-    usleep(delay_us); /* timing: a polling loop must leave the cores to the threads for which it waits */
+    usleep(delay_us); /* timing: polling and random interleavings both need a pause */
 }
 
 /* Pauses a loop that retries or polls. The loop must end on a condition. */

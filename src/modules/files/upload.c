@@ -131,7 +131,9 @@ static enum kl_rc find_table(struct kl_engine *e, struct kl_upload *x, struct kl
         KL_TRY(kl_engine_act_as(e, &session, target, x->arena, err));
         text = inner;
     }
-    struct kl_sql_budget budget = {.max_steps = e->options.statement_timeout_ms * 1000000, .charge = x->arena->charge};
+    const int64_t timeout_ns = e->options.statement_timeout_ms * 1000000;
+    struct kl_sql_budget budget = {
+        .until.deadline_ns = timeout_ns > 0 ? kl_clock_mono_ns() + timeout_ns : 0, .charge = x->arena->charge};
     const struct kl_sql_ctx ctx = {.cat = cat, .session = &session, .executor = e->options.executor, .budget = &budget};
     KL_TRY(kl_sql_bind(&ctx, text, x->params, x->n_params, x->arena, &b, err));
     enum kl_rc rc = check_target(b.plan, err);

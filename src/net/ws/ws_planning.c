@@ -1,7 +1,7 @@
 /* Schedules the planning of subscriptions, for every protocol, and the delivery of broadcasts and presences.
  * Runs on the event loop.
  *
- * A query is planned on its connection's loop, which can take 50 ms. A job therefore has one step for each query, or
+ * A query is planned on its connection's loop, which can take 100 ms. A job therefore has one step for each query, or
  * for a part of the recipients, and three budgets apply between the steps:
  *
  *     a message   its remaining queries are rejected
@@ -11,6 +11,7 @@
  * Waiting jobs are ordered by start-time fair queuing. A caller that has planned little goes first, however many jobs
  * the others have. */
 #include "base/limiter.h"
+#include "base/meter_cpu.h"
 #include "net/ws/ws.h"
 
 #include <stdlib.h>
@@ -79,11 +80,10 @@ enum kl_rc kl_net__planning_check(const struct kl_net__planning *job, struct kl_
 
 /* Runs and charges one step, whose cost includes the time since `start_ns`. Returns true if more steps remain. */
 static bool run_step(struct kl_net__planner *p, struct kl_net__planning *job, int64_t start_ns) {
-    const struct kl_meter_mark begun = kl_meter_mark();
-    int64_t before_ns = kl_clock_cpu_ns();
+    const struct kl_meter_mark begun = kl_meter_cpu_mark();
     bool has_more = job->step(job);
-    int64_t cpu_ns = kl_clock_cpu_ns() - before_ns;
-    job->steps += kl_meter_since(begun);
+    int64_t cpu_ns = kl_clock_cpu_ns() - begun.ns;
+    job->steps += kl_meter_cpu_since(begun);
     p->unscheduled_ns = 0;
     charge(p, job->caller, start_ns, cpu_ns);
     return has_more;

@@ -3,7 +3,7 @@
 #include "sql/bind/scope.h"
 #include "sql/expr/slots.h"
 
-#define COMPARE_STEPS 10 /* cost of comparing one node of two expressions */
+#define COMPARE_STEPS 30 /* cost of comparing two expressions, besides one step for each node */
 #define SETS_MAX 4096
 #define SET_KEYS_MAX 64 /* a grouping set is a 64-bit mask */
 
@@ -42,11 +42,13 @@ const struct kl_expr *kl_sql__repeated_output(
     return NULL;
 }
 
+static uint64_t comparison_steps(const struct kl_expr *e) { return COMPARE_STEPS + e->size; }
+
 /* Adds a key. `alias` is the index of the output that names it if an earlier output is equal, and otherwise 0. */
 static enum kl_rc add_key(struct keys *k, const struct kl_expr *e, size_t alias, struct kl_err *err) {
     struct kl_grouping *g = k->to;
     size_t i = k->in_group_by ? kl_sql__find_key(g, e) : g->n_keys;
-    KL_TRY(kl_sql__work(k->in_group_by ? COMPARE_STEPS * i * e->size : 1, err));
+    KL_TRY(kl_sql__work(k->in_group_by ? i * comparison_steps(e) : 1, err));
     if (i < SET_KEYS_MAX) {
         uint64_t bit = (uint64_t)1 << i;
         k->aliases[i] = i == g->n_keys ? alias : k->aliases[i];
@@ -133,7 +135,7 @@ static enum kl_rc bind_key(struct keys *k, const PgQuery__Node *n, struct kl_err
             return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_GROUPING_ERROR, at,
                 "window and aggregate functions are not allowed in GROUP BY");
         }
-        KL_TRY(kl_sql__work(COMPARE_STEPS * index * output->size, err));
+        KL_TRY(kl_sql__work(index * comparison_steps(output), err));
         return add_key(k, output, repeats_output(k->sel, index) ? index : 0, err);
     }
     KL_TRY(kl_sql__bind_expr(b, n, &e, err));

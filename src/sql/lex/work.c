@@ -1,6 +1,7 @@
 /* The budget for parsing and binding: see work.h. */
 #include "sql/lex/work.h"
 #include "base/clock.h"
+#include "base/meter_cpu.h"
 #include "os/os.h"
 #include "sql/lex/lex.h"
 
@@ -70,7 +71,7 @@ static enum kl_rc check(struct kl_sql_budget *b) {
     }
     int64_t now_ns = kl_clock_cpu_ns();
     if (b->cpu_end_ns == 0) {
-        b->cpu_end_ns = now_ns + kl_meter_backstop_ns(b->max_steps);
+        b->cpu_end_ns = now_ns + kl_meter_cpu_backstop_ns(b->max_steps);
     }
     return b->steps > (uint64_t)b->max_steps || now_ns > b->cpu_end_ns ? KL_E_COSTLY : KL_OK;
 }

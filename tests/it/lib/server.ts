@@ -50,6 +50,8 @@ export interface StartOptions {
 /** The socket of tests/servers/settle.c, relative to each server's directory. */
 export const SETTLE_SOCKET = 'run/settle.sock';
 
+const MAX_LOGGER_POLLS = 100_000; // a logger can stay busy indefinitely
+
 const WATCHDOG_REPORT = /^.*(has been stalled for|the oldest write of writer|has been without a leader for).*$/gm;
 
 // Default settings for tests, which log in often and send many requests from one address.
@@ -102,6 +104,9 @@ process.on('exit', () => {
 
 /** True in a test file, and false in the benchmarks and the SQL runner, which use this module without node:test. */
 export const inTestFile = /\.test\.\w+$/.test(process.argv[1] ?? '');
+
+/** True in the benchmarks and in tests/long, whose servers keep the released time limits behind the budgets. */
+const measuresSpeed = /\/(bench|tests\/long)\//.test(process.argv[1] ?? '');
 
 /** True once all tests of the file have run. */
 export let haveTestsEnded = false;
@@ -158,6 +163,7 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
     XDG_RUNTIME_DIR: join(dir, 'run'),
     LANG: 'C.UTF-8',
     TMPDIR: tmpdir(),
+    ...(measuresSpeed && !isSanitized && { KALAMDB_RELEASED_BACKSTOPS: '1' }),
     ...(process.env.KL_IT_FEW_DELETED && fewDeletedKeys),
     ...(process.env.KL_IT_LAGGING_MATCHER && laggingMatcher),
     ...(process.env.KL_IT_CORES && { KALAMDB_CPU_COUNT: process.env.KL_IT_CORES }),
@@ -239,7 +245,7 @@ export class Server {
   /** Returns the path of the log, once the server has written the lines that it has queued so far. */
   get logFile(): string {
     const loggers = this.alive() ? this.threads('logger') : [];
-    while (loggers.some(isRunnable)) {
+    for (let polls = 0; polls < MAX_LOGGER_POLLS && loggers.some(isRunnable); polls++) {
       // The getter is synchronous, so it must poll.
     }
     return join(this.dir, 'server.log');

@@ -223,7 +223,8 @@ static void claims(void **state) {
     }
     assert_int_equal(verify(t, mint(HS256, "{" BODY ",\"iss\":\"kalamdb\"}", "wrong")), KL_E_INVALID_CREDENTIALS);
     /* If the signature is valid, the error lists the missing claims. */
-    (void)verify(t, mint(HS256, "{\"iss\":\"kalamdb\",\"sub\":\"a\",\"exp\":1767229200,\"role\":\"admin\"}", SECRET)); /* only the message is checked */
+    (void)verify(t, mint(HS256, "{\"iss\":\"kalamdb\",\"sub\":\"a\",\"exp\":1767229200,\"role\":\"admin\"}",
+                        SECRET)); /* only the message is checked */
     assert_string_equal(
         world.err.msg, "Token is missing required claims: role (user, service, dba or system) token_type (access)");
     kl_tokens_free(t);

@@ -186,7 +186,9 @@ static void headers_are_found(void **state) {
     struct kl_http h;
     size_t used = 0;
     kl_http_init(&h, 10);
-    assert_int_equal(kl_http_feed(&h, KL_S("HTTP/1.1 101 X\r\nA:1\r\nSec-WebSocket-ACCEPT:  v \r\nempty:\r\n\r\n"), &used, NULL), KL_OK);
+    assert_int_equal(
+        kl_http_feed(&h, KL_S("HTTP/1.1 101 X\r\nA:1\r\nSec-WebSocket-ACCEPT:  v \r\nempty:\r\n\r\n"), &used, NULL),
+        KL_OK);
     assert_true(kl_slice_eq_str(kl_http_header(&h, "sec-websocket-accept"), "v"));
     assert_true(kl_slice_eq_str(kl_http_header(&h, "a"), "1"));
     assert_non_null(kl_http_header(&h, "Empty").ptr);
