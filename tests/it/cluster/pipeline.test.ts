@@ -42,12 +42,6 @@ function assertSubset(some: unknown[], all: unknown[], what: string): void {
   assert.deepEqual(missing, [], what);
 }
 
-const overlaps = seeded('overlaps');
-
-/** Runs `second` usually in a later batch than `first`, and before the commit of `first`. */
-const overlap = <T>(first: () => Promise<T>, second = first) =>
-  Promise.all([first(), jitter(overlaps, DELAY_MS).then(second)]);
-
 /** Clients whose writes depend on each other. Each operation has a unique tag. */
 class Workload {
   private readonly acknowledged = new Map<number, number>(); // counter values by tag
@@ -56,7 +50,7 @@ class Workload {
   private tags = 0;
   private stops = false;
 
-  static async start(leader: Server, random: Random): Promise<Workload> {
+  static async start(nodes: Server[], leader: Server, links: Links, random: Random): Promise<Workload> {
     const [user] = await Promise.all([
       leader.createUser('ann'),
       leader.createUser('admin', 'dba'),
@@ -68,7 +62,8 @@ class Workload {
     socket.subscribe('counter', 'SELECT * FROM p.counter');
     socket.subscribe('typing', 'SELECT * FROM p.typing');
     await socket.sync();
-    return new Workload(leader.root(), user, socket, listener, random);
+    const untilDelivery = () => links.nextDelivery(nodes.indexOf(leader) + 1);
+    return new Workload(leader.root(), user, socket, listener, untilDelivery, random);
   }
 
   private constructor(
@@ -76,6 +71,7 @@ class Workload {
     private readonly user: Client,
     private readonly socket: Socket,
     private readonly listener: Wire,
+    private readonly untilDelivery: () => Promise<void>,
     random: Random,
   ) {
     const mix = [
@@ -97,6 +93,16 @@ class Workload {
     );
   }
 
+  /**
+   * Runs `second` once the leader's next message has reached a follower, which is halfway through the read barrier of
+   * `first`. `second` then needs a later barrier, and reaches the writer while `first` is being replicated.
+   */
+  private async overlap<T>(first: () => Promise<T>, second = first): Promise<void> {
+    const pending = first();
+    await Promise.race([pending, this.untilDelivery()]);
+    await Promise.all([pending, second()]);
+  }
+
   private async record(kind: string, tag: number, reply: Promise<Reply>): Promise<void> {
     if (!(await reply).error) this.succeeded[kind].push(tag);
   }
@@ -114,8 +120,8 @@ class Workload {
       const reply = await this.client.sql(`SELECT id FROM p.names WHERE name + 0 = ${tag}`);
       if (!reply.error) assert.equal(reply.results[0].rows!.length, count, sql);
     };
-    await overlap(() => write(`INSERT INTO p.names VALUES (${++this.tags}, ${tag})`, 1));
-    await overlap(() => write(`DELETE FROM p.names WHERE name = ${tag}`, 0));
+    await this.overlap(() => write(`INSERT INTO p.names VALUES (${++this.tags}, ${tag})`, 1));
+    await this.overlap(() => write(`DELETE FROM p.names WHERE name = ${tag}`, 0));
   }
 
   private async deposit(tag: number): Promise<void> {
@@ -143,13 +149,13 @@ class Workload {
       assert.ok(!this.succeeded.done.includes(Number(offset)), `offset ${offset} was delivered after its ACK`);
       const ack = `ACK p.jobs GROUP 'g' OFFSET ${offset}`;
       const sql = Number(offset) % 2 ? ack : `BEGIN; INSERT INTO p.done (job) VALUES (${offset}); ${ack}; COMMIT`;
-      await overlap(() => this.record('done', Number(offset), this.client.sql(sql)));
+      await this.overlap(() => this.record('done', Number(offset), this.client.sql(sql)));
     }
   }
 
   private async type(tag: number): Promise<void> {
     await this.user.sql(`INSERT INTO p.typing VALUES (${-tag}, 0)`);
-    await overlap(
+    await this.overlap(
       () => this.client.sql(`INSERT INTO p.rooms VALUES (${tag})`),
       () => this.user.sql(`INSERT INTO p.typing VALUES (${tag}, ${tag})`),
     );
@@ -233,10 +239,11 @@ class Workload {
 
 test('a rejected proposal fails the commands that have read it, and subscriptions start exactly', async (t) => {
   const env = { KALAMDB_FAULT: [50, 75, 76, 100, 125, 150, 175, 200].map((n) => `cluster.propose:${n}`).join() };
-  const nodes = await startCluster({ env }, undefined, new Links(DELAY_MS));
+  const links = new Links(DELAY_MS);
+  const nodes = await startCluster({ env }, undefined, links);
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   const leader = await findLeader(nodes);
-  const workload = await Workload.start(leader, seeded('pipeline'));
+  const workload = await Workload.start(nodes, leader, links, seeded('pipeline'));
   const watchers: Watcher[] = [];
   const late = await Socket.open(leader.root());
   const rounds = Math.min(scaled(8), 150); // each adds five subscriptions, of which a user can have 1,000
@@ -264,7 +271,7 @@ test('no client sees a commit that an isolated leader loses', { list: 'test-long
   const nodes = await startCluster({}, undefined, links);
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   const leader = await findLeader(nodes);
-  const workload = await Workload.start(leader, seeded('isolation'));
+  const workload = await Workload.start(nodes, leader, links, seeded('isolation'));
   await workload.advance(100);
   links.isolate(nodes.indexOf(leader) + 1);
   await findLeader(nodes.filter((node) => node !== leader));

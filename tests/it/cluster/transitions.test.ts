@@ -8,17 +8,15 @@ import { canonical, Copy } from '../lib/copy.js';
 import { armRunning, hold, pointsOf, replaceableFaults } from '../lib/faults.js';
 import { addGroup, groupOf, type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import { type Client, isNetworkError, type Reply } from '../lib/http.js';
+import { scrape } from '../lib/metrics.js';
 import { shardOf } from '../lib/moves.js';
-import { backOff, eventually, jitter, PATIENCE_MS, seeded } from '../lib/random.js';
+import { backOff, eventually, PATIENCE_MS } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { publishableKey, supabaseConfig } from '../lib/supabase.js';
 import { describe, type Options, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { Socket } from '../lib/ws.js';
 
-const random = seeded('transitions');
-/** The longest time before the release for an action that may have to wait for the transfer. No result depends on it. */
-const HEAD_START_MS = 300;
 const config = { ...supabaseConfig, 'supabase.user_sql': true, 'cluster.replication_timeout_ms': PATIENCE_MS };
 
 type Role = 'leader' | 'target';
@@ -74,6 +72,10 @@ class Cell {
   private writers: Promise<unknown> = Promise.resolve();
   private isWriting = true;
   private nextId = 0;
+  private isPaused = false;
+  /** The node of each unanswered request of the writers and the transfer. */
+  private readonly background = new Map<Promise<unknown>, Server>();
+  private firstOfAction?: { node: Server; isAnswered: boolean };
 
   async open(): Promise<void> {
     const { ns } = this;
@@ -104,14 +106,19 @@ class Cell {
   async write(node: Server): Promise<void> {
     const id = this.nextId++;
     const insert = async ([table, ids]: [string, number[]]) =>
-      (await attempt(through(node, this.user), `INSERT INTO ${this.ns}.${table} (id) VALUES (${id})`)) && ids.push(id);
+      (await this.inBackground(
+        node,
+        attempt(through(node, this.user), `INSERT INTO ${this.ns}.${table} (id) VALUES (${id})`),
+      )) && ids.push(id);
     await Promise.all(Object.entries(this.written).map(insert));
   }
 
   startWriters(): void {
     const keepWriting = async (node: Server) => {
       while (this.isWriting) {
-        await this.write(node);
+        if (!this.isPaused) {
+          await this.write(node);
+        }
         await backOff(); // also in the long lists, because a killed node rejects requests at once
       }
     };
@@ -119,10 +126,36 @@ class Cell {
     this.writers.catch(() => undefined); // verify() reports it
   }
 
+  private inBackground<T>(node: Server, request: Promise<T>): Promise<T> {
+    this.background.set(request, node);
+    return request.finally(() => this.background.delete(request));
+  }
+
+  /** Records a request that an action has sent to `node`, and returns its result. */
+  track<T>(node: Server, request: Promise<T>): Promise<T> {
+    const first = (this.firstOfAction ??= { node, isAnswered: false });
+    return request.finally(() => (first.isAnswered = true));
+  }
+
+  /** Starts an action, and waits until its first request has been answered, or is in progress at its node. */
+  async begin(crossing: Crossing): Promise<{ crossed: Promise<unknown> }> {
+    this.firstOfAction = undefined;
+    const crossed = crossing.cross();
+    crossed.catch(() => undefined); // the caller reports it
+    this.isPaused = true; // a new write could be mistaken for the action's request
+    await eventually(async () => {
+      const { node, isAnswered } = this.firstOfAction ?? assert.fail('the action has sent no request');
+      const others = 1 + [...this.background.values()].filter((at) => at === node).length; // with the scrape
+      assert.ok(isAnswered || (await scrape(node.url)).get('http_requests_in_progress') > others);
+    });
+    this.isPaused = false;
+    return { crossed };
+  }
+
   /** Runs an idempotent statement through the bystander, and repeats it until it is acknowledged. */
   async run(sql: string): Promise<void> {
     const patience = AbortSignal.timeout(PATIENCE_MS);
-    while (!(await attempt(this.bystander.root(), sql))) {
+    while (!(await this.track(this.bystander, attempt(this.bystander.root(), sql)))) {
       assert.ok(!patience.aborted, `${sql} keeps failing`);
       await backOff();
     }
@@ -131,10 +164,7 @@ class Cell {
   /** Sends the transfer, and returns its error, if any. */
   async transfer(): Promise<string | undefined> {
     const sql = `CLUSTER TRANSFER LEADER ${await idOf(this.target)}`;
-    return this.leader
-      .root()
-      .sql(sql)
-      .then(({ error }) => error?.message, String);
+    return this.inBackground(this.leader, this.leader.root().sql(sql)).then(({ error }) => error?.message, String);
   }
 
   /** Checks that every node has the acknowledged rows, and that every subscriber has the rows of a SELECT. */
@@ -244,13 +274,14 @@ const actions: Record<string, Action> = {
   'KILL SESSION': endSession(async (cell, login) => {
     const { sid } = JSON.parse(Buffer.from(login.token.split('.')[1], 'base64url').toString());
     const kill = `KILL SESSION '${sid}'`;
-    if (!(await attempt(cell.bystander.root(), kill))) {
+    if (!(await cell.track(cell.bystander, attempt(cell.bystander.root(), kill)))) {
       await cell.run(kill).catch((error) => assert.match(String(error), /not found/)); // it may have committed
     }
   }),
   'a logout': endSession((cell, login) =>
     eventually(async () => {
-      assert.equal((await through(cell.bystander, login).post('/v1/api/auth/logout', '')).status, 200);
+      const logout = through(cell.bystander, login).post('/v1/api/auth/logout', '');
+      assert.equal((await cell.track(cell.bystander, logout)).status, 200);
     }, PATIENCE_MS),
   ),
   'KILL TRANSACTION': {
@@ -259,7 +290,7 @@ const actions: Record<string, Action> = {
       const open = await OpenTransaction.begin(cell.user, `BEGIN ISOLATION LEVEL READ COMMITTED; ${insert}`);
       return {
         async cross() {
-          const reply = await cell.bystander.root().sql(`KILL TRANSACTION '${open.id}'`);
+          const reply = await cell.track(cell.bystander, cell.bystander.root().sql(`KILL TRANSACTION '${open.id}'`));
           return reply.error?.sqlstate === '42704' || isAcknowledged(reply); // the demotion may have ended it
         },
         async check() {
@@ -274,7 +305,8 @@ const actions: Record<string, Action> = {
   'signOut()': endSession((cell, login) =>
     eventually(async () => {
       const headers = { apikey: publishableKey, authorization: `Bearer ${login.token}` };
-      const response = await fetch(`${cell.leader.url}/auth/v1/logout?scope=local`, { method: 'POST', headers });
+      const logout = fetch(`${cell.leader.url}/auth/v1/logout?scope=local`, { method: 'POST', headers });
+      const response = await cell.track(cell.leader, logout);
       assert.ok(response.status < 500, await response.text()); // like the client, accepts that the session has ended
     }, PATIENCE_MS),
   ),
@@ -319,8 +351,8 @@ async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
   const transfer = cell.transfer();
   await held.reached();
 
-  const crossed = crossing.cross();
-  await (step.acceptsWrites || action.kills ? crossed : Promise.race([crossed, jitter(random, HEAD_START_MS)]));
+  const mayWait = !step.acceptsWrites && !action.kills;
+  const { crossed } = mayWait ? await cell.begin(crossing) : { crossed: await crossing.cross() };
   await held.release();
   if (action.kills) {
     await armRunning([cell.bystander], []); // it may be the only node that can win

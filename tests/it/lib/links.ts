@@ -20,15 +20,28 @@ export function deliverLate(delayMs: number, deliver: () => void): void {
   setTimeout(deliver, delayMs); // timing: a slow link is the subject of these tests
 }
 
-/** Starts a proxy to `port` that delays both directions, and returns its port. */
-export async function delayed(port: number, delayMs: number): Promise<number> {
+/**
+ * Starts a proxy to `port` that delays both directions, and returns its port. `onData` is called when data enters the
+ * proxy, and returns a callback for its delivery.
+ */
+export async function delayed(
+  port: number,
+  delayMs: number,
+  onData?: (isFromClient: boolean) => () => void,
+): Promise<number> {
   const proxy = createServer({ noDelay: true }, (near) => {
     const far = connect({ port, host: '127.0.0.1', noDelay: true });
     for (const [from, to] of [
       [near, far],
       [far, near],
     ]) {
-      from.on('data', (data) => deliverLate(delayMs, () => to.write(data)));
+      from.on('data', (data) => {
+        const onDelivery = onData?.(from === near);
+        deliverLate(delayMs, () => {
+          to.write(data);
+          onDelivery?.();
+        });
+      });
       from.on('close', () => deliverLate(delayMs, () => to.destroy()));
       from.on('error', () => undefined);
     }
@@ -40,6 +53,7 @@ export class Links {
   private readonly lines = new Set<Connection>();
   private readonly cut = new Set<string>(); // blocked directions; "1>2" means that no data passes from node 1 to node 2
   private readonly attached = new Map<number, number[]>(); // the ports of each node
+  private readonly deliveries = new Map<number, (() => void)[]>(); // the callbacks for each node's next message
   private preloaded?: Record<string, string>;
 
   /** `delayMs` delays each direction, so that a leader has several commits in progress. */
@@ -68,7 +82,13 @@ export class Links {
   }
 
   private async proxy(from: number, to: number, target: number): Promise<Server> {
-    const port = this.delayMs > 0 ? await delayed(target, this.delayMs) : target;
+    const onData = (isFromClient: boolean) => {
+      const sender = isFromClient ? from : to;
+      const callbacks = this.deliveries.get(sender);
+      this.deliveries.delete(sender);
+      return () => callbacks?.forEach((done) => done());
+    };
+    const port = this.delayMs > 0 ? await delayed(target, this.delayMs, onData) : target;
     return createServer({ noDelay: true }, (near) => {
       const line = { near, far: connect({ port, host: '127.0.0.1', noDelay: true }), from, to };
       for (const [one, other] of [
@@ -121,6 +141,11 @@ export class Links {
       receivers.forEach((b) => this.cut.add(`${a}>${b}`));
     }
     this.lines.forEach((line) => this.join(line));
+  }
+
+  /** Waits until the next message that node `id` sends has crossed its link. The links must have a delay. */
+  nextDelivery(id: number): Promise<void> {
+    return new Promise((done) => this.deliveries.set(id, [...(this.deliveries.get(id) ?? []), done]));
   }
 
   /** Returns the number of bytes that the partition is holding back. */

@@ -11,14 +11,11 @@ import { armRunning, hold, pointsOf, replaceableFaults } from '../lib/faults.js'
 import { addGroup, groupOf, stopGroups } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
 import { shardOf, startEightShards } from '../lib/moves.js';
-import { eventually, jitter, PATIENCE_MS, seeded } from '../lib/random.js';
+import { eventually, PATIENCE_MS } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { describe, hasMovingShards, test } from '../lib/test.js';
 import { Wire, WireError } from '../lib/wire.js';
 
-const random = seeded('transitions');
-/** The longest time before the release for an action that may have to wait for the lock. No result depends on it. */
-const HEAD_START_MS = 200;
 const config = {
   'server.workers': 4,
   'execution.query_threads': 4, // one of them is held
@@ -243,6 +240,8 @@ interface Action {
   outcomes: string[];
   /** Runs after `run`, and may have to wait for the waiter or the holder. */
   finish?(cell: Cell): Promise<unknown>;
+  /** Returns a query that has a row once `finish` is waiting, also if it does not wait for a lock. */
+  waiting?(cell: Cell, step: Step): string | undefined;
   /** Lets the waiter's account write again. */
   undo?(cell: Cell): Promise<unknown>;
   needsHolder?: boolean;
@@ -255,6 +254,11 @@ const nothing = async () => undefined;
 const ddl = (change: string): Action => ({
   run: nothing,
   finish: ({ table }) => root.ok(`ALTER TABLE ${table} ${change}`),
+  // The fault point also postpones this statement, before it appears in system.lock_waits.
+  waiting: ({ table }, { point, isLocked }) =>
+    point === 'lock.enqueue' && isLocked
+      ? `SELECT 1 FROM system.queries WHERE sql LIKE 'ALTER TABLE ${table} %'`
+      : undefined,
   outcomes: [SUCCESS],
 });
 const setClaims = ({ waiter }: Cell, json: string) =>
@@ -269,6 +273,9 @@ const endHolder = (end: (cell: Cell) => unknown): Action => ({
   outcomes: [SUCCESS],
   needsHolder: true,
 });
+/** Returns a query that has a row once an erasure has deleted the user's rows, and waits for the store's scrub. */
+const scrubbing = ({ user }: Client) => `SELECT 1 FROM system.jobs JOIN system.erasures USING (job_id)
+  WHERE erasures.user_id = '${user}' AND message LIKE 'Waiting for %'`;
 /** The errors of a request, and of a PostgreSQL session, whose login has ended. */
 const LOGIN_ENDED = ['28P01', '28000'];
 
@@ -284,6 +291,7 @@ const actions: Record<string, Action> = {
   'an erasure of the waiter': {
     run: ({ waiter }) => root.ok(`DROP USER '${waiter.user}' IMMEDIATELY`),
     finish: ({ waiter }) => untilErased(root, waiter.user),
+    waiting: ({ waiter }) => scrubbing(waiter),
     outcomes: [...LOGIN_ENDED, '57014'],
     undo: ({ waiter }) => nodes[0].recreateUser(waiter.user),
     erasesWaiter: true,
@@ -291,6 +299,7 @@ const actions: Record<string, Action> = {
   'an erasure of the holder': {
     ...endHolder(({ holder }) => root.ok(`DROP USER '${holder.user}' IMMEDIATELY`)),
     finish: ({ holder }) => untilErased(root, holder.user),
+    waiting: ({ holder }) => scrubbing(holder),
   },
   'KILL QUERY': {
     run: ({ waiter }) => kill('QUERY', `query_id FROM system.queries WHERE user_id = '${waiter.user}'`),
@@ -313,10 +322,20 @@ const moveShard: Action = {
     const [shard, group] = [await shardOf(root, waiter.user), await groupOf(root, waiter.user)];
     await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${1 - group}`);
   },
+  waiting: () => "SELECT 1 FROM system.shards WHERE state <> 'active'",
   outcomes: [SUCCESS, '40001'],
 };
 
 // ---- the cells ----
+
+/** Waits until the last part of an action has ended, or is waiting. */
+async function untilEndedOrWaiting(cell: Cell, finished: Promise<unknown>, waiting?: string): Promise<void> {
+  let hasEnded = false;
+  void Promise.allSettled([finished]).then(() => (hasEnded = true));
+  const waitsForLock = `SELECT 1 FROM system.lock_waits WHERE waiting_user IS DISTINCT FROM '${cell.waiter.user}'`;
+  const hasRows = async (sql?: string) => sql !== undefined && (await rowsOfAllNodes(sql)).length > 0;
+  await eventually(async () => assert.ok(hasEnded || (await hasRows(waitsForLock)) || (await hasRows(waiting))));
+}
 
 async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
   await cell.open();
@@ -324,7 +343,9 @@ async function cross(cell: Cell, step: Step, action: Action): Promise<void> {
 
   await action.run(cell);
   const finished = action.finish?.(cell);
-  await Promise.race([finished, jitter(random, HEAD_START_MS)]);
+  if (finished) {
+    await untilEndedOrWaiting(cell, finished, action.waiting?.(cell, step));
+  }
   await armRunning(nodes, []);
   const mayWaitAgain = cell.statement.restarts && action.outcomes.includes('42501');
   if (step.isLocked && !action.outcomes.includes(SUCCESS) && !mayWaitAgain) {
