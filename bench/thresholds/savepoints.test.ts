@@ -3,12 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { addManySavepoints, beginWithSavepoint, insertManyRows } from '../../tests/it/lib/savepoints.js';
 import { Server } from '../../tests/it/lib/server.js';
-
-async function timeMs(action: () => Promise<unknown>): Promise<number> {
-  const began = performance.now();
-  await action();
-  return performance.now() - began;
-}
+import { durationMs } from './duration.js';
 
 // The rollback runs on an event loop, and blocks the loop's other connections.
 test('ROLLBACK TO is faster than the INSERT that it undoes', async () => {
@@ -16,8 +11,8 @@ test('ROLLBACK TO is faster than the INSERT that it undoes', async () => {
   await server.root().all(`CREATE NAMESPACE t; CREATE SHARED TABLE t.pool (id BIGINT PRIMARY KEY, v BIGINT);
     CREATE USER TABLE t.own (id BIGINT PRIMARY KEY, v BIGINT, u TEXT UNIQUE)`);
   const open = await beginWithSavepoint(await server.createUser('ann', 'service'));
-  const insertMs = await timeMs(() => insertManyRows(open));
+  const insertMs = await durationMs(() => insertManyRows(open));
   await addManySavepoints(open);
-  const rollbackMs = await timeMs(() => open.all('ROLLBACK TO first'));
+  const rollbackMs = await durationMs(() => open.all('ROLLBACK TO first'));
   assert.ok(rollbackMs < insertMs, `${rollbackMs} ms, and the INSERT took ${insertMs} ms`);
 });

@@ -1,4 +1,7 @@
 // Statements of every kind that run for many seconds, or forever, for tests that cancel them.
+import assert from 'node:assert/strict';
+import { connect } from 'node:net';
+import { eventually } from './random.js';
 import { Server } from './server.js';
 
 export const rows = 60_000;
@@ -33,6 +36,45 @@ export async function startWithLargeTables(env: Record<string, string> = {}): Pr
     "CREATE VIEW c.slow AS SELECT COUNT(*) AS n FROM c.t a, c.t b, c.t d WHERE (a.id + b.id + d.id)::TEXT = 'x'",
   );
   return server;
+}
+
+/** Starts a server with an empty table c.t, and then limits its transactions to half a second. */
+export async function startWithShortTransactions(): Promise<Server> {
+  const server = await Server.start({ config: { 'execution.query_threads': 1 } });
+  await server.root().all("CREATE NAMESPACE c; CREATE TABLE c.t (id BIGINT PRIMARY KEY, n INT) WITH (TYPE='USER')");
+  server.configure({ 'execution.transaction_timeout_ms': 500 });
+  await server.restart();
+  return server;
+}
+
+/** A transaction for the server of startWithShortTransactions(). */
+export const endlessTransaction = `BEGIN; INSERT INTO c.t VALUES (1, 1);
+  SELECT COUNT(*) FROM generate_series(1, 1000000) a(i), generate_series(1, 1000000) b(i) WHERE (a.i + b.i)::TEXT = 'x';
+  COMMIT`;
+
+/** Returns the state of a request in system.queries. */
+export const queryState = async (server: Server, id: string) =>
+  String((await server.root().rows(`SELECT state FROM system.queries WHERE query_id = '${id}'`))[0]?.[0]);
+
+let requests = 0;
+
+/** Sends a statement. The result's leave() disconnects, and returns the number of response bytes received. */
+export function beginRequest(server: Server, sql: string) {
+  const [id, body] = [`abandoned-${requests++}`, JSON.stringify({ sql })];
+  const socket = connect(server.port, '127.0.0.1');
+  socket
+    .resume()
+    .write(
+      `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nX-Request-Id: ${id}\r\n` +
+        `Authorization: Bearer ${server.root().token}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`,
+    );
+  return {
+    reaches: (state: RegExp) => eventually(async () => assert.match(await queryState(server, id), state)),
+    leave(closeWith: 'end' | 'reset' = 'end'): number {
+      socket.on('error', () => undefined)[closeWith === 'end' ? 'destroy' : 'resetAndDestroy']();
+      return socket.bytesRead;
+    },
+  };
 }
 
 export const endless = "FROM c.t a, c.t b, c.t d WHERE (a.id + b.id + d.id)::TEXT = 'x'";

@@ -5,14 +5,23 @@
 // idle after few further steps, the single query thread and the writer thread serve other requests, and none of the
 // statement's writes are visible. bench/thresholds/cancel.test.ts measures the time.
 import assert from 'node:assert/strict';
-import { connect } from 'node:net';
 import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import type { Client, Reply } from '../lib/http.js';
 import { eventually, jitter, pace, scaled, seeded } from '../lib/random.js';
-import { Server } from '../lib/server.js';
+import type { Server } from '../lib/server.js';
 import { ask, settle } from '../lib/settle.js';
-import { endless, rows, slowIndex, startWithLargeTables, workloads } from '../lib/slow_statements.js';
+import {
+  beginRequest,
+  endless,
+  endlessTransaction,
+  queryState,
+  rows,
+  slowIndex,
+  startWithLargeTables,
+  startWithShortTransactions,
+  workloads,
+} from '../lib/slow_statements.js';
 import { describe, longIf, test } from '../lib/test.js';
 import { workOf } from '../lib/work.js';
 
@@ -47,29 +56,8 @@ async function assertNoEffect(label: string): Promise<void> {
   await root.fail('SELECT * FROM c.copy', ['TABLE_NOT_FOUND', 'SQL_EXECUTION_ERROR']);
 }
 
-const stateOf = async (id: string) =>
-  String((await root.rows(`SELECT state FROM system.queries WHERE query_id = '${id}'`))[0]?.[0]);
-
-let requests = 0;
-
-// Sends a statement. The result's leave() disconnects, and returns the number of response bytes received by then.
-function begin(sql: string) {
-  const [id, body] = [`abandoned-${requests++}`, JSON.stringify({ sql })];
-  const socket = connect(server.port, '127.0.0.1');
-  socket
-    .resume()
-    .write(
-      `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nX-Request-Id: ${id}\r\n` +
-        `Authorization: Bearer ${root.token}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`,
-    );
-  return {
-    reaches: (state: RegExp) => eventually(async () => assert.match(await stateOf(id), state)),
-    leave(closeWith: 'end' | 'reset' = 'end'): number {
-      socket.on('error', () => undefined)[closeWith === 'end' ? 'destroy' : 'resetAndDestroy']();
-      return socket.bytesRead;
-    },
-  };
-}
+const stateOf = (id: string) => queryState(server, id);
+const begin = (sql: string) => beginRequest(server, sql);
 
 // Disconnects at a random stage of a statement. Returns the number of response bytes received by then.
 async function abandon(sql: string, closeWith: 'end' | 'reset' = 'end'): Promise<number> {
@@ -138,27 +126,17 @@ describe('cancellation', { concurrency: false }, () => {
   }
 
   test('a write transaction is aborted at the transaction timeout', async () => {
-    const short = await Server.start({
-      config: { 'execution.transaction_timeout_ms': 500, 'execution.query_threads': 1 },
-    });
-    try {
-      const r = short.root();
-      await r.all("CREATE NAMESPACE c; CREATE TABLE c.t (id BIGINT PRIMARY KEY, n INT) WITH (TYPE='USER')");
-      const cross =
-        'SELECT COUNT(*) FROM generate_series(1, 1000000) a(i), generate_series(1, 1000000) b(i) ' +
-        "WHERE (a.i + b.i)::TEXT = 'x'";
-      await r.fail(`BEGIN; INSERT INTO c.t VALUES (1, 1); ${cross}; COMMIT`, 'SQL_EXECUTION_ERROR', /time/);
-      // The run times of many short statements add up and exceed the timeout.
-      const one = (i: number) => `INSERT INTO c.t SELECT ${i} + x, 1 FROM generate_series(1, 30000) g(x) WHERE x = 1`;
-      await r.fail(
-        `BEGIN; ${Array.from({ length: 9000 }, (_, i) => one(i)).join(';')}; COMMIT`,
-        'SQL_EXECUTION_ERROR',
-        /time/,
-      );
-      assert.equal(await r.value('SELECT COUNT(*) FROM c.t'), '0');
-    } finally {
-      await short.stop();
-    }
+    await using short = await startWithShortTransactions();
+    const r = short.root();
+    await r.fail(endlessTransaction, 'SQL_EXECUTION_ERROR', /time/);
+    // The run times of many short statements add up and exceed the timeout.
+    const one = (i: number) => `INSERT INTO c.t SELECT ${i} + x, 1 FROM generate_series(1, 30000) g(x) WHERE x = 1`;
+    await r.fail(
+      `BEGIN; ${Array.from({ length: 9000 }, (_, i) => one(i)).join(';')}; COMMIT`,
+      'SQL_EXECUTION_ERROR',
+      /time/,
+    );
+    assert.equal(await r.value('SELECT COUNT(*) FROM c.t'), '0');
   });
 
   test('CREATE INDEX is canceled by a disconnect or a timeout', { list: 'qualify', timeout: 120_000 }, async () => {
