@@ -1,16 +1,19 @@
 // Tests examples/agent, a chat whose worker receives questions through a topic. It is started as its README describes.
 import assert from 'node:assert/strict';
 import { spawn, type ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
 import { after, before, test } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server, build, cleanEnv } from '../lib/server.js';
 
 const script = new URL('../../../examples/agent/start.sh', import.meta.url).pathname;
 const workers: ChildProcess[] = [];
+const clock = adjustableClock();
 let server: Server;
 before(async () => {
-  server = await Server.start();
+  server = await Server.start({ env: clock.env });
 });
 after(async () => {
   workers.forEach(kill);
@@ -49,9 +52,11 @@ test('each message gets exactly one answer, even if workers are killed', async (
   await expectAnswers(ann, 'Can you check my invoice?');
   await expectAnswers(bob, 'Hello');
   // Messages that were in flight when a worker died are redelivered to another worker.
-  await server.root().ok('ALTER TOPIC agent.questions SET (visibility_timeout_seconds = 5)');
+  await server.root().ok('ALTER TOPIC agent.questions SET (visibility_timeout_seconds = 600)');
   kill(first);
+  await once(first, 'exit');
   await postQuestion(ann, 'Are you there?');
+  await clock.advance({ minutes: 11 }, server);
   start();
   start();
   await postQuestion(bob, 'And you?');

@@ -189,22 +189,34 @@ test('a copy built from paged watch results equals the table despite concurrent 
   assert.deepEqual((await agent.ok('watch', { sql, since: all.cursor, seconds: 0 })).rows, []);
 });
 
-test('a watch ends on timeout, disconnect or token revocation, and a user can have at most 16', async () => {
-  const [user, agent] = await newUser();
-  const args = { sql: 'SELECT * FROM tasks', seconds: 50 };
-  const hangUp = new AbortController();
-  const left = Array.from({ length: 15 }, () => agent.call('watch', args, hangUp.signal).catch(() => 'gone'));
-  const revoked = agent.call('watch', args);
-  await waiting(user, 16);
-  assert.match(await agent.fails('watch', args), /limit of 16 waiting requests/);
-  assert.deepEqual((await (await newUser())[1].ok('watch', { ...args, seconds: 1 })).rows, []);
-  hangUp.abort();
-  assert.deepEqual(new Set(await Promise.all(left)), new Set(['gone']));
-  await waiting(user, 1);
-  await user.all("DROP TOKEN 'assistant'; INSERT INTO app.tasks VALUES (1, 'secret', FALSE)");
-  assert.equal((await revoked).http, 401);
-  await waiting(user, 0);
-});
+test(
+  'a watch ends on timeout, disconnect or token revocation, and a user can have at most 16',
+  STOPS_CLOCK,
+  async () => {
+    await using clock = await startWithStoppedClock();
+    const admin = clock.server.root();
+    await admin.all(TABLES);
+    const [user, agent] = await newUser(clock.server);
+    const args = { sql: 'SELECT * FROM tasks', seconds: 50 };
+    const hangUp = new AbortController();
+    const left = Array.from({ length: 15 }, () => agent.call('watch', args, hangUp.signal).catch(() => 'gone'));
+    const revoked = agent.call('watch', args);
+    await waiting(user, 16, admin);
+    assert.match(await agent.fails('watch', args), /limit of 16 waiting requests/);
+    const [other, otherAgent] = await newUser(clock.server);
+    const brief = otherAgent.ok('watch', { ...args, seconds: 1 });
+    await waiting(other, 1, admin);
+    await clock.advance(1100);
+    assert.deepEqual((await brief).rows, []);
+    hangUp.abort();
+    assert.deepEqual(new Set(await Promise.all(left)), new Set(['gone']));
+    await clock.advance(1000); // a timer polls for disconnects
+    await waiting(user, 1, admin);
+    await user.all("DROP TOKEN 'assistant'; INSERT INTO app.tasks VALUES (1, 'secret', FALSE)");
+    assert.equal((await revoked).http, 401);
+    await waiting(user, 0, admin);
+  },
+);
 
 test('a watch waits for the requested time', STOPS_CLOCK, async () => {
   await using clock = await startWithStoppedClock();

@@ -10,7 +10,7 @@ import { SmallDisk, withoutSmallDisks } from '../lib/disks.js';
 import type { Gcs } from '../lib/gcs.js';
 import type { Client } from '../lib/http.js';
 import { namedS3, startAzure, startGcs, startS3, type ObjectStore } from '../lib/objectstores.js';
-import { eventually, long } from '../lib/random.js';
+import { eventually, long, PATIENCE_MS } from '../lib/random.js';
 import { makeTempDir, Server, type Config } from '../lib/server.js';
 import { FaultyStore } from '../lib/faultystore.js';
 import { describe, longIf, test } from '../lib/test.js';
@@ -205,8 +205,6 @@ describe('a failing storage', { concurrency: false }, () => {
   let server: Server;
   let root: Client;
   const config: Config = {
-    'storage.remote_timeouts.request_timeout_secs': 1,
-    'storage.remote_timeouts.connect_timeout_secs': 1,
     'flush.check_interval_seconds': 1,
   };
   before(async () => {
@@ -242,7 +240,9 @@ describe('a failing storage', { concurrency: false }, () => {
   }
   const all = async () => Number(await root.value('SELECT count(v) FROM r.m'));
 
-  test('is retried after a transient error', { list: 'test-long' }, async () => {
+  test('is retried after a transient error', { list: 'test-long' }, async (t) => {
+    server.configure({ 'storage.remote_timeouts.request_timeout_secs': 1 }); // ends the stall
+    t.after(() => server.configure({ 'storage.remote_timeouts.request_timeout_secs': PATIENCE_MS / 1000 }));
     for (const failure of [
       { kind: 'status', status: 500, code: 'InternalError' },
       { kind: 'stall' },

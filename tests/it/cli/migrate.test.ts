@@ -302,7 +302,7 @@ test('files have the meaning that they have in psql', async (t) => {
     [`BEGIN; ${COUNT}COMMIT;\nSELECT 1 / 0;`, /9_step.sql:3[^]*rolled back/],
     [`BEGIN; ${COUNT}ROLLBACK;`, /cannot begin or end/],
     [`BEGIN; SET LOCAL search_path = app; COMMIT; ${COUNT}`, /previous search_path/],
-    [`BEGIN; SET LOCAL statement_timeout = 100; COMMIT; ${COUNT}`, /previous statement_timeout/],
+    [`BEGIN; SET LOCAL statement_timeout = '1h'; COMMIT; ${COUNT}`, /previous statement_timeout/],
     [`BEGIN; SET LOCAL TIME ZONE 'Asia/Tokyo'; COMMIT; ${COUNT}`, /previous timezone/],
     [`BEGIN; SELECT set_config('app.x', '1', true); COMMIT; ${COUNT}`, /previous app.x/],
     [Array.from({ length: 65 }, (_, i) => `SET LOCAL app.x${i} = 1;`).join(''), /at most 64 local settings/],

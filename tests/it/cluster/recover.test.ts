@@ -6,7 +6,7 @@ import { readdirSync, rmSync } from 'node:fs';
 import { after, before } from 'node:test';
 import { findLeader, makeLeader, recover, startCluster } from '../lib/cluster.js';
 import { flush } from '../lib/cold.js';
-import { eventually } from '../lib/random.js';
+import { eventually, PATIENCE_MS } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 
@@ -20,7 +20,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
   let survivor: Server;
   let lost: Server[];
   before(async () => {
-    nodes = await startCluster({ config: { 'cluster.replication_timeout_ms': 2000 } });
+    nodes = await startCluster({ config: { 'cluster.replication_timeout_ms': PATIENCE_MS } });
     [survivor, lost] = [nodes[2], nodes.slice(0, 2)];
     await makeLeader(nodes[0]);
     await nodes[0].root().all("CREATE NAMESPACE r; CREATE TABLE r.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
@@ -42,6 +42,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
   });
 
   test('reports which nodes are down, its own log position, and what to do', async () => {
+    survivor.configure({ 'cluster.replication_timeout_ms': 2000 }); // ends the waits for a quorum, until the next start
     await survivor.start();
     const noQuorum = new RegExp(
       'the cluster has no quorum: node 1 has not responded for at least \\d+s, node 2 has ' +
@@ -60,6 +61,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
   test('continues with one node after a recovery, which reports what may be lost', async () => {
     const [, position] = /node 3 has (term \d+, index \d+)/.exec(survivor.log())!;
     await survivor.stop();
+    survivor.configure({ 'cluster.replication_timeout_ms': PATIENCE_MS });
     const stoppedAt = Date.now();
     const { status, text } = recover(survivor);
     assert.match(text, /^Node 3 is now the only server of cluster "cluster", with incarnation 2\./);

@@ -272,7 +272,6 @@ describe('files in a remote storage', { concurrency: false }, () => {
     proxy = await FaultyStore.start(String(store.config.endpoint));
     server = await Server.start({
       env: { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' },
-      config: { 'storage.remote_timeouts.connect_timeout_secs': 1 },
     });
     root = server.root();
     await root.ok(

@@ -1,8 +1,9 @@
 // Tests that an offline group affects only the work that needs its data. Ann and the backend are in group 1.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
-import { launchGroup, type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
-import type { Client, Reply, Row } from '../lib/http.js';
+import { adjustableClock } from '../lib/clock.js';
+import { addGroup, launchGroup, type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
+import { type Client, closeConnections, type Reply, type Row } from '../lib/http.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
@@ -10,6 +11,7 @@ import { test } from '../lib/test.js';
 import { PASSWORD, Wire } from '../lib/wire.js';
 import { type Message, Socket } from '../lib/ws.js';
 
+const clock = adjustableClock();
 let cluster: Sharded, zero: Server, one: Server, ann: Client, bob: Client, backend: Client;
 const untilOffline = (node: Server, group: number) =>
   eventually(async () => {
@@ -17,7 +19,8 @@ const untilOffline = (node: Server, group: number) =>
   });
 
 before(async () => {
-  cluster = await startGroups([1, 1], { 'cluster.max_isolation_seconds': 5 });
+  cluster = await startGroups([1], { 'cluster.max_isolation_seconds': 600 }, { env: clock.env });
+  await addGroup(cluster, 1, { env: clock.env });
   [[zero], [one]] = cluster.groups;
   await zero.root().all(`CREATE USER TABLE questions (id SERIAL PRIMARY KEY, body TEXT);
     CREATE SHARED TABLE models (name TEXT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC');
@@ -48,6 +51,9 @@ test('without group 0, functions work on private tables, and service accounts ex
   await assert.rejects(wire.rows("SELECT ask('shared')"), /cannot get the current rows of SHARED tables/);
   wire.close();
 
+  // Only jump() affects the failure detectors. No other node is running, and it also closes idle HTTP connections.
+  clock.jump({ minutes: 10 });
+  closeConnections();
   await eventually(() => backend.fail5xx('SELECT 1', /lost contact with group 0/));
   await assert.rejects(service.rows('SELECT 1'));
   assert.deepEqual(await ann.rows('SELECT body FROM questions'), [['own']]);

@@ -25,7 +25,7 @@ export async function copyByDump(from: Server, to: Server, users: string[]): Pro
 }
 
 async function runJob(server: Server, sql: string): Promise<void> {
-  const job = await awaitJob(server.root(), jobOf(await server.root().message(sql))!, 60_000);
+  const job = await awaitJob(server.root(), jobOf(await server.root().message(sql))!);
   assert.equal(job.status, 'completed', JSON.stringify(job));
 }
 

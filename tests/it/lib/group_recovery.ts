@@ -16,8 +16,7 @@ export const LOST = /the data of shard \d was lost/;
 export const READ = 'SELECT id FROM a.t ORDER BY id';
 export const untilIds = (user: Client, ids: number[]) =>
   soon(async () => assert.deepEqual((await user.rows(READ)).flat(), ids));
-export const runJob = async (root: Client, sql: string) =>
-  await awaitJob(root, jobOf(await root.message(sql))!, 60_000);
+export const runJob = async (root: Client, sql: string) => await awaitJob(root, jobOf(await root.message(sql))!);
 
 /** Starts two groups. Ann has one row, and is still in group 0. */
 export async function start(t: TestContext, size = 1, fault = '', faultInOne = '') {

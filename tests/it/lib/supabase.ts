@@ -1,6 +1,7 @@
 // The settings that enable the API for Supabase's clients, and unmodified clients for it.
 import assert from 'node:assert/strict';
 import { createClient, type SupabaseClient } from '@supabase/supabase-js';
+import { PATIENCE_MS } from './random.js';
 import type { Config } from './server.js';
 
 export const publishableKey = 'sb_publishable_for_tests';
@@ -16,6 +17,7 @@ export const supabaseConfig: Config = {
 export function connect(server: { url: string }, key = publishableKey, token?: string): SupabaseClient {
   return createClient(server.url, key, {
     auth: { persistSession: false, autoRefreshToken: false },
+    realtime: { timeout: PATIENCE_MS },
     accessToken: token === undefined ? undefined : async () => token,
   });
 }

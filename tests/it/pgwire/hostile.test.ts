@@ -1,7 +1,7 @@
 // Tests malicious clients of the PostgreSQL protocol. After each test, another user's connection must still work.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { after, afterEach, before } from 'node:test';
+import { after, afterEach, before, type TestContext } from 'node:test';
 import { scrape } from '../lib/metrics.js';
 import { eventually, long, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
@@ -37,7 +37,7 @@ before(async () => {
       'limits.max_result_bytes': 4 * MIB,
       'limits.user_memory_bytes': 32 * MIB,
       'rate_limit.max_auth_requests_per_ip_per_sec': 20,
-      'performance.write_timeout': 1,
+      'performance.write_timeout': 0,
       ...(long && { 'postgres.auth_timeout_secs': 3 }), // for the test of incomplete startups
     },
   });
@@ -46,6 +46,18 @@ before(async () => {
 });
 afterEach(async () => assert.equal(await neighbor.value('SELECT 1'), '1'));
 after(() => server.stop());
+
+/** Restarts the server with a write timeout of one second, until the end of the test. */
+async function shortenWriteTimeout(t: TestContext): Promise<void> {
+  const restart = async (seconds: number) => {
+    neighbor.close();
+    server.configure({ 'performance.write_timeout': seconds });
+    await server.restart();
+    neighbor = await Wire.connect(server, { user: 'alice' });
+  };
+  await restart(1);
+  t.after(() => restart(0));
+}
 
 test('an invalid message length or type closes the connection before the body is read', async () => {
   for (const length of [0, 7, 10_001, 0xffffff]) {
@@ -138,7 +150,8 @@ test('a long batch of session commands does not block the event loop', async () 
 
 test('a client that sends without reading is throttled and then disconnected', {
   singleGroup: 'server internals',
-}, async () => {
+}, async (t) => {
+  await shortenWriteTimeout(t);
   await eventually(async () => assert.equal(await connections(), 1));
   const wire = await mallory();
   const batch = Buffer.concat(Array(1000).fill(Buffer.concat([run("SELECT repeat('x', 100000)"), sync])));
@@ -151,7 +164,8 @@ test('a client that sends without reading is throttled and then disconnected', {
 });
 
 // The client must read in every second, which a loaded machine does not guarantee.
-test('a client that reads slowly but steadily stays connected', { list: 'qualify' }, async () => {
+test('a client that reads slowly but steadily stays connected', { list: 'qualify' }, async (t) => {
+  await shortenWriteTimeout(t);
   const wire = await mallory();
   wire.socket.pause();
   wire.send(...Array(100).fill(run("SELECT repeat('x', 100000)")), sync);

@@ -43,14 +43,14 @@ async function begin(client: Client) {
 
 test('over HTTP, the timeouts can be read and last for the request', async () => {
   assert.deepEqual([await root.value(TIMEOUT), await ann.value(TIMEOUT)], ['1min', '20s']);
-  assert.equal(await last(root, `SET statement_timeout = 5000; ${TIMEOUT}`), '5s');
+  assert.equal(await last(root, `SET statement_timeout = 500000; ${TIMEOUT}`), '500s');
   assert.equal(await root.value(TIMEOUT), '1min');
   for (const reset of ['RESET statement_timeout', 'RESET ALL', 'SET statement_timeout = DEFAULT']) {
-    assert.equal(await last(root, `SET statement_timeout = 5000; ${reset}; ${TIMEOUT}`), '1min', reset);
+    assert.equal(await last(root, `SET statement_timeout = 500000; ${reset}; ${TIMEOUT}`), '1min', reset);
   }
   assert.equal(await last(root, "SET lock_timeout = '2s'; SELECT setting('lock_timeout')"), '2s');
   const listed = "SELECT setting FROM pg_settings WHERE name = 'statement_timeout'";
-  assert.equal(await last(root, `SET statement_timeout = '7s'; ${listed}`), '7000');
+  assert.equal(await last(root, `SET statement_timeout = '700s'; ${listed}`), '700000');
 
   await root.ok(`CREATE FUNCTION hurried() RETURNS text LANGUAGE plpgsql
     AS $$ BEGIN SET LOCAL statement_timeout = '9s'; RETURN current_setting('statement_timeout'); END $$`);

@@ -4,14 +4,18 @@ import { once } from 'node:events';
 import { eventually } from '../lib/random.js';
 import { becomes, openSocket } from '../lib/realtime.js';
 import { Server } from '../lib/server.js';
+import { startWithStoppedClock, STOPS_CLOCK } from '../lib/stopped_clock.js';
 import { publishableKey, supabaseConfig } from '../lib/supabase.js';
 import { test } from '../lib/test.js';
 
 type Socket = Awaited<ReturnType<typeof openSocket>>;
 type Context = { server: Server; ada: string; eve: string; open: (address?: string) => Promise<Socket> };
 
-async function deploy(config: object, body: (context: Context) => Promise<void>) {
-  const server = await Server.start({ config: { ...supabaseConfig, 'supabase.public_access': true, ...config } });
+/** Runs `body` with a new server. With `stopsClock`, its rate limits never refill. */
+async function deploy(settings: object, body: (context: Context) => Promise<void>, { stopsClock = false } = {}) {
+  const config = { ...supabaseConfig, 'supabase.public_access': true, ...settings };
+  await using owner = stopsClock ? await startWithStoppedClock({ config }) : await Server.start({ config });
+  const server = owner instanceof Server ? owner : owner.server;
   const sockets: Socket[] = [];
   async function open(localAddress?: string) {
     sockets.push(await openSocket(server, `apikey=${publishableKey}`, { localAddress }));
@@ -26,7 +30,6 @@ async function deploy(config: object, body: (context: Context) => Promise<void>)
     for (const socket of sockets) {
       socket.ws.terminate();
     }
-    await server.stop();
   }
 }
 
@@ -67,17 +70,22 @@ test('channels, bindings and broadcasts are limited for each user or address', (
     },
   ));
 
-test('a broadcast counts as more queries if it is large, or one of several', () =>
-  deploy({ 'rate_limit.max_queries_per_sec': 10 }, async ({ server, open, ada, eve }) => {
-    const socket = await open();
-    await enter(socket, eve);
-    assert.match(String(await broadcast(socket, 5, 'x'.repeat(20_000))), /^ok,.*rate limit/);
+test('a broadcast counts as more queries if it is large, or one of several', STOPS_CLOCK, () =>
+  deploy(
+    { 'rate_limit.max_queries_per_sec': 10 },
+    async ({ server, open, ada, eve }) => {
+      const socket = await open();
+      await enter(socket, eve);
+      assert.match(String(await broadcast(socket, 5, 'x'.repeat(20_000))), /^ok,.*rate limit/);
 
-    const headers = { apikey: publishableKey, authorization: `Bearer ${ada}` };
-    const body = JSON.stringify({ messages: Array(20).fill({ topic: 'room', event: 'e' }) });
-    const post = () => fetch(`${server.url}/realtime/v1/api/broadcast`, { method: 'POST', headers, body });
-    assert.match(String((await Promise.all(Array.from({ length: 5 }, post))).map((r) => r.status)), /429/);
-  }));
+      const headers = { apikey: publishableKey, authorization: `Bearer ${ada}` };
+      const body = JSON.stringify({ messages: Array(20).fill({ topic: 'room', event: 'e' }) });
+      const post = () => fetch(`${server.url}/realtime/v1/api/broadcast`, { method: 'POST', headers, body });
+      assert.match(String((await Promise.all(Array.from({ length: 5 }, post))).map((r) => r.status)), /429/);
+    },
+    { stopsClock: true },
+  ),
+);
 
 test('a sender with many recipients delays only its own broadcasts and presences', () =>
   deploy({ 'server.workers': 1 }, async ({ open, ada, eve }) => {

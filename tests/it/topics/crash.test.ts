@@ -10,6 +10,7 @@
 // Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import type { Client } from '../lib/http.js';
 import { eventually, jitter, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
@@ -21,7 +22,9 @@ const random = seeded('topic crash');
 // log and deleting its old messages.
 const points = ['store.committed', 'store.commit', 'topic.trim'];
 
-const env: Record<string, string> = {};
+const clock = adjustableClock();
+const env = { ...clock.env };
+const expireLeases = () => clock.advance({ minutes: 11 }, server);
 let server: Server;
 let root: Client;
 let users: Client[];
@@ -31,7 +34,7 @@ before(async () => {
   await root.all(`CREATE NAMESPACE c;
     CREATE TABLE c.own (id BIGINT PRIMARY KEY, v INT NOT NULL) WITH (TYPE = 'USER');
     CREATE TABLE c.answers (part INT, place BIGINT) WITH (TYPE = 'USER');
-    CREATE TOPIC c.log PARTITIONS ${partitions} WITH (visibility_timeout_seconds = 5);
+    CREATE TOPIC c.log PARTITIONS ${partitions} WITH (visibility_timeout_seconds = 600);
     CREATE TOPIC c.short;
     ALTER TOPIC c.log ADD SOURCE c.own ON INSERT; ALTER TOPIC c.log ADD SOURCE c.own ON UPDATE;
     ALTER TOPIC c.log ADD SOURCE c.own ON DELETE; ALTER TOPIC c.short ADD SOURCE c.own ON INSERT`);
@@ -189,12 +192,16 @@ test(`topic messages stay consistent across ${kills} crashes`, async () => {
     delete env.KALAMDB_FAULT;
     await server.start();
     await check();
+    if (kill % 2 === 0) {
+      await expireLeases(); // in the other rounds, they outlast the restart
+    }
     if (points.length > 0 && kill < kills) {
       const point = random.pick(points);
       env.KALAMDB_FAULT = `${point}:${random.range(1, point === 'topic.trim' ? 5 : 200)}!`;
       await server.restart();
     }
   }
+  await expireLeases();
   for (const group of acknowledged.keys()) {
     await eventually(async () => {
       await consume(group, 'a', true);

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
-import { eventually } from '../lib/random.js';
+import { backOff, eventually } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 
 let server: Server;
@@ -159,10 +159,14 @@ test('an HTTP client can read without a group, and wait for new messages', async
       'it is not leased',
     );
   }
-  const waiting = peek({ start: 'Latest', timeout_seconds: 15 });
-  const publishing = setInterval(() => void root.ok("PUBLISH TO app.looked VALUE 'new'"), 50);
+  // The read skips the messages that precede its start, so publish until it returns.
+  let hasReturned = false;
+  const waiting = peek({ start: 'Latest', timeout_seconds: 20 }).finally(() => (hasReturned = true));
+  while (!hasReturned) {
+    await root.ok("PUBLISH TO app.looked VALUE 'new'");
+    await backOff();
+  }
   const { messages, next_offset } = await waiting;
-  clearInterval(publishing);
   assert.ok(messages.length > 0 && messages[0]!.offset > 0);
   assert.equal(next_offset, messages.at(-1)!.offset + 1);
 });

@@ -4,7 +4,7 @@ import { after, before } from 'node:test';
 import { AdvisoryGate } from '../lib/advisory_gate.js';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
-import type { Client } from '../lib/http.js';
+import type { Client, Reply } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { longIf, test } from '../lib/test.js';
@@ -53,6 +53,20 @@ async function lockLast(t: string): Promise<Wire> {
   return wire;
 }
 const firstBatch = (t: string) => eventually(async () => assert.ok((await count(`${t} WHERE n = 1`)) > 0));
+
+/** Runs a statement that must exceed a timeout. Repeats it if the timeout expired before `hasBegun` was true. */
+async function timeOut(
+  sql: string,
+  timeoutMs: number,
+  hasBegun: (error: NonNullable<Reply['error']>) => boolean,
+): Promise<void> {
+  const error = await eventually(async () => {
+    const { error } = await root.sql(`SET statement_timeout = ${timeoutMs}; ${sql}`);
+    assert.ok(error?.sqlstate !== '57014' || hasBegun(error), JSON.stringify(error));
+    return error;
+  });
+  assert.ok(error && hasBegun(error), JSON.stringify(error));
+}
 
 async function useServer(next: Server): Promise<void> {
   server = next;
@@ -311,7 +325,7 @@ test('an error names the user, and rolls back a transaction but not the earlier 
     all(`UPDATE ${t} SET body = ${slow} WHERE TRUE RETURNING id`),
     `ALTER TABLE ${t} ALTER COLUMN body TYPE TEXT USING ${slow} DISCARD HISTORY`,
   ]) {
-    assert.match((await root.sql(`SET statement_timeout = 50; ${sql}`)).error?.hint ?? '', /in batches/);
+    await timeOut(sql, 50, ({ hint }) => /in batches/.test(hint ?? ''));
     await root.ok(`ALTER TABLE ${t} DISMISS BACKFILL`);
   }
   await root.ok(`DROP TABLE ${t}`);
@@ -345,7 +359,7 @@ test('KILL JOB stops a job, but a statement timeout only ends the wait', {
   await root.ok(`KILL JOB '${await latestJob()}'`);
   await killed;
 
-  await root.fail(`SET statement_timeout = 500; ${update}`, undefined, /job AU-\w+ continues/);
+  await timeOut(update, 500, ({ message }) => /job AU-\w+ continues/.test(message));
   await lock.rows('COMMIT');
   assert.equal((await awaitJob(root, await latestJob())).status, 'completed');
   assert.equal(await count(`${t} WHERE n = 101`), 1);

@@ -238,8 +238,6 @@ describe('erasure with an unreachable storage', {
   let store: Awaited<ReturnType<typeof startGcs>>;
   let proxy: FaultyStore;
   const config = {
-    'storage.remote_timeouts.request_timeout_secs': 1,
-    'storage.remote_timeouts.connect_timeout_secs': 1,
     'jobs.max_retries': 100,
     'jobs.retry_backoff_ms': 50,
   };
