@@ -13,44 +13,49 @@ import { readHeader } from '../tests/runner/header.js';
 
 const MAX_EXCEPTIONS = 10;
 
-const SLEEP = 'a fixed sleep; wait for a condition, call settle(), or advance the clock';
-const CPU = 'CPU time; assert the counts of workOf(), or measure it in bench/';
-const MEMORY = 'resident memory; assert the charged bytes of workOf(), or measure it in bench/';
-const ELAPSED = 'elapsed time; assert an order or a count, or measure it in bench/';
+const SLEEP = 'a fixed sleep; wait for a condition, as with eventually() or WAIT_FOR(), or advance the clock';
+const SHORT_SQL = 'a fixed sleep; wait at an AdvisoryGate, or cancel pg_sleep(1000)';
+const CPU = 'CPU time; assert counted work, or measure it in bench/thresholds';
+const MEMORY = 'resident memory; assert charged bytes, or measure it in bench/thresholds';
+const ELAPSED = 'elapsed time; assert an order or a count, or measure it in bench/thresholds';
 const TIMEOUT = 'a timeout that a busy machine can reach; use PATIENCE_MS';
-
-// In SQL, a millisecond only moves a statement to the query pool, and a sleep of 1,000 seconds or more must be canceled.
-const SQL_SLEEP = /\bpg_sleep\w*\((?!(0|0\.001|-1|NULL|\d{4,})\))/g;
 
 type Rules = [pattern: RegExp, fault: string][];
 
-// The rules for TypeScript apply to the name of a called function, and to the text of a string or pattern.
-const CALL_RULES: Rules = [
-  [/\.setDefault\w*Timeout$|^AbortSignal\.timeout$/g, TIMEOUT],
-  [/^(sleep|delay|setTimeout|Atomics\.wait|scheduler\.wait)$|\.waitForTimeout$/g, SLEEP],
-  [/^process\.(cpuUsage|resourceUsage)$|\b(cpuMs|threadCpuNs|cpuNs)$/g, CPU],
-  [/^process\.memoryUsage/g, MEMORY],
-  [/^(performance\.now|process\.hrtime|assertTiming)/g, ELAPSED],
-];
+// These apply to the text of a string or pattern in TypeScript, and to all code in other languages.
 const STRING_RULES: Rules = [
-  [SQL_SLEEP, SLEEP],
+  // A millisecond only moves a statement to the query pool, and a sleep of 1,000 seconds or more must be canceled.
+  [/\bpg_sleep\w*\((?!(0|0\.001|-1|NULL|\d{4,})\))/gi, SHORT_SQL],
   [/\bschedstat\b/g, CPU],
-  [/\b(VmRSS|VmHWM|RssAnon|statm|smaps)/g, MEMORY],
+  [/\b(VmRSS|VmHWM|RssAnon|statm|smaps|ru_maxrss|memory_info\b|o rss=)/g, MEMORY],
 ];
 // Only the tests of monitoring may name these metrics.
 const METRIC_RULES: Rules = [
   [/\b(process_cpu_seconds_total|cpu_usage_percent)\b/g, CPU],
   [/\b(process_resident_memory|memory_rss_)/g, MEMORY],
 ];
+// These apply to the name of a called function.
+const CALL_RULES: Rules = [
+  [/\.setDefault\w*Timeout$|^AbortSignal\.timeout$/g, TIMEOUT],
+  [
+    /^(sleep|delay|((globalThis|timers|window)\.)?setTimeout)$|\b(Atomics\.wait|scheduler\.wait|waitForTimeout)$/g,
+    SLEEP,
+  ],
+  [/\b(cpuUsage|resourceUsage|cpuMs|threadCpuNs|cpuNs)$/g, CPU],
+  [/\bmemoryUsage\b/g, MEMORY],
+  [/^(performance\.now|(process\.)?hrtime|process\.uptime|assertTiming)/g, ELAPSED],
+];
 const C_RULES: Rules = [
-  [/\b(u|nano)?sleep\(/g, SLEEP],
-  [/\b(kl_clock_cpu_ns|getrusage|CLOCK_\w+_CPUTIME_ID)\b/g, CPU],
-  [/\b(kl_clock_mono|kl_real_time)_[mn]s\(\) (- [a-z]|[<>])/g, ELAPSED],
+  ...STRING_RULES,
+  [/\b(u|(clock_)?nano|thrd_|uv_)?sleep\(|\bpoll\(NULL/g, SLEEP],
+  [/\b(kl_clock_cpu_ns|getrusage|CLOCK_\w+_CPUTIME_ID)\b|\bclock\(\)/g, CPU],
+  [/\b((kl_clock_mono|kl_real_time)_[mn]s\(\)|time\(NULL\)) (- [a-z]|[<>])/g, ELAPSED],
 ];
 const PYTHON_RULES: Rules = [
+  ...STRING_RULES,
   [/\bsleep\((?!0\))/g, SLEEP],
-  [SQL_SLEEP, SLEEP],
-  [/\b(monotonic|perf_counter|time)\(\) [-<>]/g, ELAPSED],
+  [/\b(process_time|thread_time|getrusage)\w*\(/g, CPU],
+  [/\b(monotonic|perf_counter)\w*\(|\b(time|now)\(\) (- (?!timedelta)|[<>])/g, ELAPSED],
 ];
 
 interface Node {
@@ -83,6 +88,8 @@ interface Module {
   /** The statements that run when the module is loaded. */
   effects: Node[];
   declarations: Map<string, Node>;
+  /** The name under which the module imports setTimeout, if that differs. */
+  timerAlias?: string;
   imports: Map<string, { file: string; name: string }>;
 }
 const modules = new Map<string, Module>();
@@ -102,6 +109,9 @@ function load(file: string): Module {
       const imported = node.source && resolveImport(file, node.source.value);
       const ids: Node[] = node.declarations?.map(({ id }: Node) => id) ?? (node.id ? [node.id] : []);
       if (node.source) {
+        module.timerAlias ??= node.specifiers?.find(
+          ({ imported: name, local }: Node) => name?.name === 'setTimeout' && local.name !== name.name,
+        )?.local.name;
         for (const { local, exported, imported: name = local } of imported ? node.specifiers : []) {
           module.imports.set((exported ?? local).name, { file: imported, name: name.name });
         }
@@ -138,12 +148,13 @@ const USES_ELAPSED_TIME = /^Date\.now\(\) (- [a-z]|[<>])|[<>]=? Date\.now\(\)$/;
 // The timeout of an HTTP agent that keeps connections alive applies only to idle ones.
 function hasOwnTimeout({ properties }: Node): boolean {
   const valueOf = (name: string): Node | undefined => properties.find(({ key }: Node) => key?.name === name)?.value;
-  return valueOf('timeout')?.type === 'NumericLiteral' && !valueOf('keepAlive');
+  return ['NumericLiteral', 'BinaryExpression'].includes(valueOf('timeout')?.type ?? '') && !valueOf('keepAlive');
 }
 
 function checkNode(file: string, source: string, node: Node): void {
   if (node.type === 'CallExpression' && !isHarmlessTimer(node)) {
     checkText(file, source, CALL_RULES, node.callee);
+    if (node.callee.name && node.callee.name === load(file).timerAlias) report(file, source, node.start, SLEEP);
     if (node.callee.name === 'eventually' && node.arguments.length > 1) report(file, source, node.start, TIMEOUT);
   } else if (['StringLiteral', 'TemplateElement', 'RegExpLiteral'].includes(node.type)) {
     checkText(file, source, STRING_RULES, node);
@@ -185,10 +196,14 @@ function visit(file: string, node: Node): void {
   }
 }
 
-// Checks a C file, except for the tests whose names put them in the long lists.
-function checkC(file: string): void {
-  const source = read(file).replace(/^static void test_long_[^]*?^\}$/gm, (test) => test.replace(/./g, ' '));
-  checkText(file, source, C_RULES, { start: 0, end: source.length });
+// Checks a C or Python file, without its comments and the C tests whose names put them in the long lists.
+function checkOther(file: string, rules: Rules): void {
+  const source = read(file);
+  const omitted = /^static void test_long_[^]*?^\}$|\/\*[^]*?\*\/|(?<=^|\s)# .*/gm;
+  const code = source.replace(omitted, (text) => text.replace(/./g, ' '));
+  for (const [pattern, fault] of rules) {
+    for (const { index } of code.matchAll(pattern)) report(file, source, index, fault);
+  }
 }
 
 const files = execFileSync('git', ['ls-files', '--cached', '--others', '--exclude-standard'], { encoding: 'utf8' })
@@ -199,9 +214,9 @@ for (const file of files) {
   if (file.endsWith('.test.ts')) {
     for (const statement of load(file).effects) visit(file, statement);
   } else if (file.endsWith('.py') && file.startsWith('sdk/')) {
-    checkText(file, read(file), PYTHON_RULES, { start: 0, end: Infinity });
+    checkOther(file, PYTHON_RULES);
   } else if (file.startsWith('tests/unit/')) {
-    checkC(file);
+    checkOther(file, C_RULES);
   }
 }
 

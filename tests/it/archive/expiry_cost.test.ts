@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { adjustableClock } from '../lib/clock.js';
 import { flush } from '../lib/cold.js';
 import { filesBelow } from '../lib/files.js';
-import { workOf } from '../lib/population.js';
+import { storeWorkOf } from '../lib/population.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
@@ -101,7 +101,7 @@ for (const [users, list] of [
     // The sweep of the audit log counts its entries, which the setup has written.
     const auditEntries = Math.min(2 * users, 100_000);
     for (let day = 1; day <= 8; day++) {
-      const work = await workOf(server, () => clock.advance({ days: 1 }, server));
+      const work = await storeWorkOf(server, () => clock.advance({ days: 1 }, server));
       assert.ok(work.keys < auditEntries + 800 && work.commits < 20, `day ${day}: ${JSON.stringify(work)}`);
       assert.deepEqual(
         (await jobs()).filter((id) => !earlierJobs.includes(id)),

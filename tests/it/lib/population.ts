@@ -41,7 +41,7 @@ export async function workSoFar(server: Server): Promise<Work> {
 }
 
 /** Returns the work that the server does during `action`. Timers add a few dozen keys per second. */
-export async function workOf(server: Server, action: () => Promise<unknown>): Promise<Work> {
+export async function storeWorkOf(server: Server, action: () => Promise<unknown>): Promise<Work> {
   const before = await workSoFar(server);
   await action();
   const after = await workSoFar(server);

@@ -46,5 +46,8 @@ export async function workOf(server: Server, action: () => Promise<unknown>): Pr
 /** Asserts that the query pool does more of the work of `action` than the event loops and writers. */
 export async function assertInPool(server: Server, action: () => Promise<unknown>): Promise<void> {
   const { threads, sharedSteps } = await workOf(server, action);
-  assert.ok(sharedSteps < threads.query, JSON.stringify(threads));
+  assert.ok(
+    sharedSteps < threads.query,
+    `${threads.query} steps in the query pool, but ${sharedSteps} on shared threads`,
+  );
 }

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
-import { populate, populationConfig, workOf, workSoFar } from '../lib/population.js';
+import { populate, populationConfig, storeWorkOf, workSoFar } from '../lib/population.js';
 import { Server } from '../lib/server.js';
 import { authOk, bearer } from '../lib/signup.js';
 
@@ -26,7 +26,7 @@ test('startup and idle work do not depend on the number of users', async (t) => 
       await authOk(server, 'refresh', undefined, bearer(session.refresh_token));
     });
     await server.restart();
-    return { startup: await workSoFar(server), idle: await workOf(server, twoFlushChecks) };
+    return { startup: await workSoFar(server), idle: await storeWorkOf(server, twoFlushChecks) };
   };
   const [few, many] = [await measure(200), await measure(1800)];
   t.diagnostic(JSON.stringify({ few, many }));

@@ -6,7 +6,7 @@ import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
-import { populate, populationConfig, workOf, type Work } from '../lib/population.js';
+import { populate, populationConfig, storeWorkOf, type Work } from '../lib/population.js';
 import { Server } from '../lib/server.js';
 import { authOk, bearer, clientOf, type Session } from '../lib/signup.js';
 import { test } from '../lib/test.js';
@@ -75,7 +75,7 @@ async function measure(users: Session[]): Promise<Map<string, Work>> {
     const runs: Work[] = [];
     for (const user of users.splice(-5)) {
       await clientOf(server, user).ok('SELECT 1'); // caches the token
-      runs.push(await workOf(server, () => request(user)));
+      runs.push(await storeWorkOf(server, () => request(user)));
     }
     const min = (field: keyof Work) => Math.min(...runs.map((run) => run[field]));
     least.set(name, { keys: min('keys'), commits: min('commits') });
@@ -102,7 +102,7 @@ test("a logout does not check other users' connections", async () => {
   for (const i of [0, 1]) {
     keys.push(
       (
-        await workOf(server, async () => {
+        await storeWorkOf(server, async () => {
           await requests.logout(users[i]);
           assert.equal((await sockets[i].waitClosed()).code, 1008);
         })
@@ -129,7 +129,7 @@ test('the sample of system.table_stats does not grow with the number of users', 
   const sample = async () => {
     await server.restart(); // empties the cache
     root = server.root();
-    return (await workOf(server, () => root.ok('SELECT * FROM system.table_stats'))).keys;
+    return (await storeWorkOf(server, () => root.ok('SELECT * FROM system.table_stats'))).keys;
   };
   const few = await sample();
   await addUsers(1000);
@@ -142,7 +142,7 @@ test('LIMIT ends the scans of partitions and roles', { singleGroup: 'server inte
   await populate(server, 60, (client) => client.ok('INSERT INTO old VALUES (1)'));
   await flush(root, 'default.old');
   await addUsers(3000); // DuckDB reads up to two chunks of 2,048 rows
-  const keys = async (sql: string) => (await workOf(server, () => root.ok(sql))).keys;
+  const keys = async (sql: string) => (await storeWorkOf(server, () => root.ok(sql))).keys;
   const leastKeys = async (sql: string) => Math.min(await keys(sql), await keys(sql));
   for (const select of [
     'SELECT * FROM system.user_stats #',
