@@ -50,9 +50,9 @@ cluster)
         bench/run.sh cluster "${arguments[@]}"
     fi
     ;;
-all_users | applications | backup | chat | checkpoints | commits | connections | encryption | everyday | groups | \
-    history | joins | langgraph | locks | memory | million | overheads | pgwire | policies | python | queue | \
-    routines | statements | team_chat | topics | tpch | triggers | writes)
+all_users | applications | backup | chat | checkpoints | cold_neighbors | commits | connections | encryption | \
+    everyday | groups | history | joins | langgraph | locks | memory | million | overheads | pgwire | policies | \
+    python | queue | routines | statements | team_chat | topics | tpch | triggers | writes)
     prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
 connectors) prepare kafka && tsx bench/features/connectors.ts "${arguments[@]}" ;;
@@ -63,7 +63,8 @@ search) prepare && for part in search search_filtered search_text; do tsx "bench
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, chat," \
-        "checkpoints, cluster, commits, connections, connectors, encryption, everyday, groups, history, interfaces," \
+        "checkpoints, cluster, cold_neighbors, commits, connections, connectors, encryption, everyday, groups," \
+        "history, interfaces," \
         "joins, langgraph, locks, memory, million, overheads, peers, pgwire, policies, python, queries, queue," \
         "routines, search, statements, streams, team_chat, topics, tpch, triggers and writes" >&2
     exit 2

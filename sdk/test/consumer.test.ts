@@ -63,7 +63,8 @@ async function workUntil(enough: () => unknown, options: Options): Promise<void>
     ...options,
   });
   try {
-    await Promise.race([eventually(enough), running.then(() => assert.fail('the consumer exited early'))]);
+    const exited = running.then(() => assert.fail('the consumer exited early'));
+    await Promise.race([eventually(() => stop.signal.aborted || enough()), exited]);
   } finally {
     stop.abort();
   }

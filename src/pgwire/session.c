@@ -201,6 +201,7 @@ void kl_pgwire_sent(struct kl_pgwire *s, size_t bytes) {
     if (bytes < s->out_flushed - s->out_at && s->blocked_since_ns == 0) {
         s->blocked_since_ns = kl_clock_mono_ns();
     }
+    kl_meter_add(bytes);
     s->out_at += bytes;
     size_t dropped = drop_front(&s->out, s->out_at);
     s->out_at -= dropped;

@@ -20,6 +20,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <poll.h>
 #include <semaphore.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -155,10 +156,22 @@ static void settle(struct kl_server *server, struct kl_buf *response) {
         (uint64_t)e->sharding->feed_position);
 }
 
+/* Returns the next connection. It waits in poll(), because a blocked accept4() would reserve a descriptor. */
+static int next_connection(void) {
+    for (;; usleep(POLL_US)) { /* a test may have exhausted the descriptors */
+        (void)poll(&(struct pollfd){.fd = listener, .events = POLLIN}, 1, -1);
+        int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
+        if (fd >= 0) {
+            return fd;
+        }
+    }
+}
+
 static void *serve(void *ctx) {
     struct kl_server *server = ctx;
     kl_thread_name("settle");
-    for (int fd; (fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC)) >= 0; close(fd)) {
+    for (int fd;; close(fd)) {
+        fd = next_connection();
         kl_auto_buf response = {0};
         char command = '\0';
         (void)!recv(fd, &command, 1, 0);

@@ -48,7 +48,7 @@ for (const [name, start] of Object.entries(deployments)) {
   test(`a link opens its account until it is dropped, on ${name}`, {
     list: longIf(name !== 'one server'),
   }, async (t) => {
-    const nodes = await start(config);
+    const nodes = await start({ ...config, 'websocket.auth_timeout_secs': 1 }); // to present another token
     t.after(() => Promise.all(nodes.map((node) => node.stop())));
     const [node, root] = [nodes[0], nodes.at(-1)!.root()];
     const id = await create(`EMAIL 'ann@example.org' ${identity('ann')}`, nodes.at(-1));

@@ -41,7 +41,7 @@ async function waitUntilIdle(label: string): Promise<void> {
   clock.jump({ seconds: 1 }); // A timer polls for disconnects.
   await ask(server, 'settle'); // It has then run.
   const { steps } = await workOf(server, () => settle(server));
-  assert.ok(steps < 80e6, `${label}: ${steps} further steps`);
+  assert.ok(steps < 500e6, `${label}: ${steps} further steps`); // The manual promises half a second.
 }
 
 // Checks that the data is unchanged, no transaction is open, and other statements run.

@@ -21,7 +21,7 @@ const MAX = 64;
 const options = { singleGroup: 'server internals' } as const;
 
 /** `isOpen` becomes false if the server rejects or closes the connection. */
-type Held = { isOpen: boolean };
+type Held = { isOpen: boolean; reason?: string };
 type Open = (user: Client, address: string) => Promise<Held>;
 
 async function deploy(t: TestContext, max = MAX) {
@@ -52,10 +52,10 @@ async function deploy(t: TestContext, max = MAX) {
     closers.push(() => ws.terminate());
     return new Promise((resolve) => {
       ws.on('open', () => (message ? ws.send(JSON.stringify(message)) : resolve(held)));
-      ws.on('message', (data) => resolve(Object.assign(held, { isOpen: !String(data).includes('error') }))).on(
-        'error',
-        () => undefined,
-      );
+      ws.on('message', (data) => {
+        resolve(String(data).includes('error') ? Object.assign(held, { isOpen: false, reason: String(data) }) : held);
+      });
+      ws.on('error', ({ message }) => Object.assign(held, { reason: message }));
       ws.on('close', () => resolve(Object.assign(held, { isOpen: false })));
     });
   }
@@ -156,7 +156,7 @@ test('a nearly full server closes the connections of the largest holders', optio
     for (const user of honest.slice(1)) {
       kept.push(await open(user, '127.0.0.2'));
     }
-    assert.equal(countOpen(kept), kept.length, name);
+    assert.equal(countOpen(kept), kept.length, `${name}: ${JSON.stringify(kept)}`);
     await closeAll();
   }
 });

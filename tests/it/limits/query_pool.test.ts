@@ -83,8 +83,8 @@ test('a burst of short statements completes, and users have a shorter timeout', 
 
   await server.createUser('backend', 'service');
   for (const [user, timeout] of [
-    ['user0', /10s/],
-    ['backend', /30s/],
+    ['user0', /100s/],
+    ['backend', /5min/],
   ] as const) {
     const wire = await Wire.connect(server, { user });
     assert.match(String(await wire.exec('SHOW statement_timeout')), timeout);

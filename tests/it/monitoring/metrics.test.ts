@@ -3,12 +3,11 @@
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { connect } from 'node:net';
-import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { closeConnections, type Client } from '../lib/http.js';
 import { Metrics, scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
-import { Server, SETTLE_SOCKET } from '../lib/server.js';
+import { Server } from '../lib/server.js';
 import { Socket } from '../lib/ws.js';
 
 let server: Server;
@@ -64,7 +63,7 @@ async function raw(bytes: string): Promise<string> {
 }
 
 describe('metric values', { concurrency: false }, () => {
-  test('build and process metrics describe the running server', async (t) => {
+  test('build and process metrics describe the running server', async () => {
     const m = await scrape(server.url);
     const health = (await (await fetch(`${server.url}/health`)).json()) as { version: string };
     const build = m.families.find((f) => f.name === 'kalamdb_build_info')!.samples[0]!;
@@ -79,11 +78,6 @@ describe('metric values', { concurrency: false }, () => {
     );
     assert.ok(m.get('process_max_fds') > m.get('process_open_fds'));
     assert.ok(m.get('store_disk_bytes') > 0);
-
-    // A thread that blocks in accept() reserves a descriptor, which Linux counts but does not list. An idle connection
-    // keeps the test server's own thread out of that call.
-    const idle = connect(join(server.dir, SETTLE_SOCKET));
-    t.after(() => idle.destroy());
     await eventually(async () => {
       const open = readdirSync(`/proc/${server.pid}/fd`).length;
       assert.equal((await scrape(server.url)).get('process_open_fds'), open);

@@ -11,7 +11,7 @@ import { armRunning, hold, pointsOf, replaceableFaults } from '../lib/faults.js'
 import { addGroup, groupOf, stopGroups } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
 import { shardOf, startEightShards } from '../lib/moves.js';
-import { eventually, PATIENCE_MS } from '../lib/random.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { describe, hasMovingShards, test } from '../lib/test.js';
 import { Wire, WireError } from '../lib/wire.js';
@@ -76,7 +76,7 @@ class Cell {
 
   async untilWaiting(isWaiting = true): Promise<void> {
     const sql = `SELECT 1 FROM system.lock_waits WHERE waiting_user = '${this.waiter.user}'`;
-    await eventually(async () => assert.equal((await rowsOfAllNodes(sql)).length > 0, isWaiting), PATIENCE_MS);
+    await eventually(async () => assert.equal((await rowsOfAllNodes(sql)).length > 0, isWaiting));
   }
 
   /** Ends the holder's transaction, unless that has been done. */
@@ -404,7 +404,7 @@ function testCells(actionName: string, action: Action, offset: number): void {
     for (const [v, [lock, statementName, statement]] of variants.entries()) {
       const name = `${statementName}, ${lock} lock, ${stepName}, ${actionName}`;
       const list = v === (3 * offset + 2 * s) % variants.length ? 'test-long' : 'qualify';
-      const options = { pausesMoves: true, timeout: 2 * PATIENCE_MS };
+      const options = { pausesMoves: true };
       test(name, { ...options, list: SAMPLE.includes(name) ? undefined : list }, async (t) => {
         const cell = new Cell(lock, statement);
         t.after(() => armRunning(nodes, []).finally(() => cell.close()));
