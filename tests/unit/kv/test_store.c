@@ -483,7 +483,7 @@ static void test_limited_iterator_stops_reading_files(void **state) {
     struct kl_err err;
     put(KL_CF_ROW, "a", "row");
     assert_ok(kl_kv_flush(store, KL_CF_ROW, &err));
-    backdated_s = 1;
+    backdated_s = 3600;
     struct kl_iter *limited = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = 1000});
     struct kl_iter *unlimited = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW});
     backdated_s = 0;
@@ -493,6 +493,33 @@ static void test_limited_iterator_stops_reading_files(void **state) {
     kl_iter_seek_first(unlimited);
     assert_true(kl_iter_valid(unlimited));
     assert_ok(kl_iter_end(unlimited, KL_OK, &err));
+}
+
+/* Returns the number of rows that a limited iterator visits, and its result in *ret_rc. */
+static int scan_briefly(enum kl_rc *ret_rc) {
+    int n = 0;
+    struct kl_iter *it = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = 1000});
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        n++;
+    }
+    *ret_rc = kl_iter_end(it, KL_OK, NULL);
+    return n;
+}
+
+static void test_limited_iterator_pays_only_for_cache_misses(void **state) {
+    constexpr int ROWS = 30;
+    static char block[40'000];
+    memset(block, 'x', sizeof(block) - 1);
+    for (int i = 0; i < ROWS; i++) {
+        put(KL_CF_ROW, (char[]){'a', (char)('A' + i), '\0'}, block);
+    }
+    assert_ok(kl_kv_flush(store, KL_CF_ROW, NULL));
+
+    enum kl_rc rc;
+    assert_in_range(scan_briefly(&rc), 15, ROWS - 1);
+    assert_int_equal(rc, KL_E_NEEDS_POOL);
+    assert_int_equal(scan_briefly(&rc), ROWS);
+    assert_int_equal(rc, KL_OK);
 }
 
 #define STORE_TEST(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
@@ -508,6 +535,7 @@ int main(void) {
         STORE_TEST(test_iterator_stays_within_its_prefix),
         STORE_TEST(test_iterator_limits_skipped_deletions),
         STORE_TEST(test_limited_iterator_stops_reading_files),
+        STORE_TEST(test_limited_iterator_pays_only_for_cache_misses),
         STORE_TEST(test_delete_range),
         STORE_TEST(test_delete_spans),
         STORE_TEST(test_second_open_fails),
