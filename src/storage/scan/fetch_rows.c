@@ -9,6 +9,7 @@
  *
  * For archived rows, it keeps the last block, and the records and open files of the recently used segments. Rows come
  * from the row copy, unless a long walk needs so many rows of each row group that decoding the group is cheaper. */
+#include "kv/steps.h"
 #include "storage/cache/separate_rows.h"
 #include "storage/files/segment_records.h"
 #include "storage/scan/scan_internal.h"
@@ -17,6 +18,7 @@
 
 /* The fetcher switches to point reads once failed iterator steps outnumber successful ones by this many. */
 #define MAX_STEP_MISSES 8
+#define MAX_FILE_READS 8       /* reads of hot rows from disk, after which a scan leaves an event loop or a writer */
 #define MAX_SEGMENTS 16        /* number of segments that a fetcher keeps, each of which can have an open file */
 #define MAX_SEGMENTS_TOTAL 256 /* beyond this number in the process, a fetcher keeps only one */
 #define COPY_BLOCK_BYTES 1024  /* approximate size of a block of the row copy */
@@ -267,7 +269,13 @@ static enum kl_rc fetch_archived(struct kl__fetch *f, int64_t seq, struct kl_sli
 static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
     f->cost++;
     if (seq > f->watermark) {
+        bool is_shared = f->partition.thread == KL_THREAD_LOOP || f->partition.thread == KL_THREAD_WRITER;
+        if (is_shared && f->n_file_reads >= MAX_FILE_READS) {
+            return KL_E_NEEDS_POOL;
+        }
+        const uint64_t steps = kl_meter.steps;
         enum kl_rc rc = fetch_hot(f, seq, ret, err);
+        f->n_file_reads += kl_meter.steps - steps >= KL_KV__FILE_READ_STEPS;
         if (rc != KL_E_NOT_FOUND || !kl__may_have_segments(f->partition.engine, f->partition.table->id)) {
             return rc;
         }

@@ -85,6 +85,7 @@ struct kl__fetch {
     struct kl_iter *rows;
     bool sequential, pinned;
     int misses;
+    unsigned n_file_reads; /* rows that were not in the block cache */
     struct kl_pinned row;
     struct kl_buf bytes; /* copy of the last row that was read through a write batch */
     /* The following fields are used to read archived rows. */
