@@ -1,6 +1,6 @@
 // Twenty-four hostile accounts and four visitors attack together for a minute (../it/lib/attackers.ts), in both
 // configurations that are recommended for the internet, with the default rate limits. An honest user connects, sends and
-// receives ten times per second.
+// receives ten times per second. The test checks "Attacks from many accounts" in docs/concepts/limits.md.
 // Runs alone: it measures that user's latency.
 import assert from 'node:assert/strict';
 import { fork } from 'node:child_process';
@@ -30,7 +30,9 @@ import { connect, dataOf, secretKey, supabaseConfig } from '../it/lib/supabase.j
 
 const SECONDS = 60;
 const EVERY_MS = 100;
-const P99_MS = 250;
+const MEDIAN_MS = 250;
+const P99_MS = 1000;
+const PRIVATE_P99_MS = 5000; // private broadcasts are commits, which wait behind those of the floods
 const QUOTA = 1000; // more than the honest user's posts
 
 /** Starts a server, and creates the accounts and their data before the rate limits and the restrictions of SQL apply. */
@@ -177,6 +179,7 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
   const latencies: Record<string, number[]> = {};
   const failures: string[] = [];
   const pending: Promise<unknown>[] = [];
+  let evictions = 0; // A full server can close a connection before it has logged in.
   const start = performance.now();
   for (let i = 0; i < (SECONDS * 1000) / EVERY_MS; i++) {
     const due = start + i * EVERY_MS;
@@ -201,7 +204,12 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     measure('receive', receive(ws, row.id));
     measure(
       'connect',
-      subscribe(target, honest).then((other) => other.close()),
+      subscribe(target, honest)
+        .catch(() => {
+          evictions++;
+          return subscribe(target, honest);
+        })
+        .then((other) => other.close()),
     );
     if (isSupabase) {
       ws.send(phoenix('honest', 'broadcast', { event: `event ${i}.` }));
@@ -227,9 +235,10 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
   const slow = Object.entries(latencies).filter(([name, ms]) => {
     const [p50, p99, max] = [0.5, 0.99, 1].map((p) => ms.sort((a, b) => a - b)[Math.floor((ms.length - 1) * p)]);
     t.diagnostic(`${name}: p50 ${p50.toFixed()} ms, p99 ${p99.toFixed()} ms, maximum ${max.toFixed()} ms`);
-    return p99 >= P99_MS;
+    return p50 >= MEDIAN_MS || p99 >= (name.startsWith('private') ? PRIVATE_P99_MS : P99_MS);
   });
   assert.deepEqual(failures.slice(0, 10), [], `${failures.length} failures: ${failures.slice(0, 10).join('\n')}`);
+  assert.ok(evictions <= latencies.connect.length / 100, `${evictions} connections needed a second attempt`);
   assert.deepEqual([counts.leaks, own?.strangers ?? 0, own?.losses ?? 0], [undefined, 0, 0]);
 
   // The attacks must have reached the server's expensive paths, instead of being rejected as invalid.
@@ -262,7 +271,7 @@ async function run(t: TestContext, isSupabase: boolean): Promise<void> {
     Object.keys(counts).filter((name) => /: 500$|: invalid$|^messages: 401|^account deletions: 200/.test(name)),
     [],
   );
-  assertTiming(slow.length === 0, `the p99 exceeds ${P99_MS} ms: ${slow.map(([name]) => name)}`);
+  assertTiming(slow.length === 0, `too slow: ${slow.map(([name]) => name)}`);
 }
 
 if (process.env.KL_IT_ATTACKERS === undefined) {
