@@ -14,7 +14,8 @@ extern bool kl_self_checks;
 extern const _Atomic int64_t *kl_skipped_ns;
 
 /* Multiplies the time limits behind the limits on steps (base/meter.h). It is 1, unless a test program sets it to
- * KL_TEST_BACKSTOP_SCALE before it starts any thread, so that neither load nor a sanitizer changes a statement's path. */
+ * KL_TEST_BACKSTOP_SCALE before it starts any thread, so that neither load nor a sanitizer changes a statement's
+ * path. */
 extern int kl_backstop_scale;
 #define KL_TEST_BACKSTOP_SCALE 250
 

@@ -217,6 +217,7 @@ static inline pthread_mutex_t *kl_mutex_lock_(pthread_mutex_t *mutex) {
     KL_MUST(pthread_mutex_lock(mutex) == 0);
     return mutex;
 }
+/* Ends the scope of KL_LOCK_SCOPE. */
 static inline void kl_mutex_unlock_(pthread_mutex_t *const *mutex) { KL_MUST(pthread_mutex_unlock(*mutex) == 0); }
 
 /* Sets the name of the calling thread, truncated to 15 bytes. */

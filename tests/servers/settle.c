@@ -167,6 +167,7 @@ static int next_connection(void) {
     }
 }
 
+/* Responds to one connection after another. */
 static void *serve(void *ctx) {
     struct kl_server *server = ctx;
     kl_thread_name("settle");

@@ -247,6 +247,7 @@ static inline void expect(struct conn *c, const char *want) {
     assert_string_equal(text, want);
 }
 
+/* Adds a pool's activity to the sum in ctx, unless its tasks never end. */
 static inline void add_activity_(void *ctx, const struct kl_pool_activity *pool) {
     struct kl_pool_activity *sum = ctx;
     static const char *const endless[] = {"disk-probe", "jobs", "store", "watchdog"};

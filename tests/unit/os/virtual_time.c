@@ -35,6 +35,7 @@ int __wrap_clock_gettime(clockid_t clock, struct timespec *ret) {
     return 0;
 }
 
+/* Ends a timed wait at once, by advancing the virtual time to its deadline. */
 static int skip_to(const struct timespec *deadline) {
     int64_t left_ns = deadline->tv_sec * SECOND_NS + deadline->tv_nsec - virtual_time.now_ns;
     if (left_ns > 0) {

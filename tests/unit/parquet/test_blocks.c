@@ -121,8 +121,7 @@ static const char *read_one(struct reader *r, size_t group, struct kl_buf *want)
     int64_t seq;
     struct kl_slice row = kl_block_row(b, i, &seq);
     kl_buf_clear(want);
-    assert_int_equal(
-        kl_row_encode(r->table->layout, &r->rows->rows[at].head, r->rows->rows[at].vals, want, NULL), KL_OK);
+    KL_MUST(kl_row_encode(r->table->layout, &r->rows->rows[at].head, r->rows->rows[at].vals, want, NULL) == KL_OK);
     bool same = kl_slice_eq(row, kl_buf_view(want));
     kl_block_release(b);
     return same ? NULL : "a row differs from the row written";

@@ -392,6 +392,7 @@ static void drop_copy(void *ctx, const char *storage_id, const char *path) {
     }
 }
 
+/* Removes the user's files from one storage, and their cached copies. */
 static enum kl_rc empty_storage(struct kl__erase *x, struct kl__file_erasure *files, struct kl_err *err) {
     const struct kl_storage *s = files->storage;
     struct copies copies = {x->engine, s->id};
