@@ -25,6 +25,7 @@ typeof(clock_gettime) __real_clock_gettime, __wrap_clock_gettime;
 typeof(pthread_cond_clockwait) __real_pthread_cond_clockwait, __wrap_pthread_cond_clockwait;
 typeof(pthread_cond_timedwait) __real_pthread_cond_timedwait, __wrap_pthread_cond_timedwait;
 
+/* Returns the virtual time, or the simulated CPU time, while virtual time is on. */
 int __wrap_clock_gettime(clockid_t clock, struct timespec *ret) {
     if (!virtual_time.is_on || clock == CLOCK_REALTIME) {
         return __real_clock_gettime(clock, ret);
