@@ -19,11 +19,13 @@
 /* These evaluate each argument once, so they are not constant expressions. */
 #define KL_MIN(a, b) KL__CHOOSE(a, <, b, KL_UNIQUE(first_), KL_UNIQUE(second_))
 #define KL_MAX(a, b) KL__CHOOSE(a, >, b, KL_UNIQUE(first_), KL_UNIQUE(second_))
+/* NOLINTBEGIN(bugprone-macro-parentheses): x and y are identifiers */
 #define KL__CHOOSE(a, op, b, x, y)                                                                                     \
     ({                                                                                                                 \
         const typeof(true ? (a) : (b)) x = (a), y = (b);                                                               \
         x op y ? x : y;                                                                                                \
     })
+/* NOLINTEND(bugprone-macro-parentheses) */
 /* Expands to a new identifier, so that a macro's variable cannot shadow another one. */
 #define KL_UNIQUE(prefix) KL__PASTE(prefix, __COUNTER__)
 #define KL__PASTE(a, b) KL__PASTE_TOKENS(a, b)
