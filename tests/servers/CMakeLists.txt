@@ -7,6 +7,7 @@ function(kl_test_server target name)
     if(KL_SANITIZE STREQUAL "thread")
         target_sources(${target} PRIVATE ${CMAKE_SOURCE_DIR}/src/server/tsan.c)
     endif()
+    target_include_directories(${target} SYSTEM PRIVATE ${KL_RAFT_DIR})
     target_link_libraries(${target} PRIVATE kl_server)
     set_target_properties(${target} PROPERTIES OUTPUT_NAME ${name} RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
 endfunction()
@@ -15,7 +16,6 @@ kl_test_server(test-server kalamdb-server)
 
 # A simulated next version, for the upgrade tests: next_format.c wraps the functions that encode and decode formats.
 kl_test_server(test-server-next kalamdb-server-next next_format.c)
-target_include_directories(test-server-next SYSTEM PRIVATE ${KL_RAFT_DIR})
 foreach(function kl_format_newest kl_commit_log_entry kl_entry_open kl__frame_head kl__frame_next kl__job_encode
         kl__job_decode kl__change_record_put)
     target_link_options(test-server-next PRIVATE LINKER:--wrap=${function})

@@ -11,7 +11,7 @@
 #include "net/core/internal.h"
 #include "os/pool_activity.h"
 #include "os/real_time.h"
-#include "raft/api.h"
+#include "raft/node.h"
 #include "server/server.h"
 #include "storage/jobs/jobs_internal.h"
 #include "storage/writer/matcher.h"
@@ -151,9 +151,10 @@ static void settle(struct kl_server *server, struct kl_buf *response) {
         s = survey(server);
     }
     report_if(&s, !has_caught_up, "read barrier");
-    kl_buf_printf(response, "{\"busy\":\"%s\",\"progress\":%" PRIu64 ",\"group\":%u,\"leads\":%s,\"feed\":%" PRIu64 "}",
+    kl_buf_printf(response, "{\"busy\":\"%s\",\"progress\":%" PRIu64 ",\"group\":%u,\"leads\":%s,\"feed\":%" PRIu64 ",",
         s.busy, s.progress, (unsigned)kl__own_group(e), e->follows ? "false" : "true",
         (uint64_t)e->sharding->feed_position);
+    kl_buf_printf(response, "\"applied\":%" PRIu64 "}", e->cluster != NULL ? (uint64_t)e->cluster->shared.applied : 0);
 }
 
 /* Returns the next connection. It waits in poll(), because a blocked accept4() would reserve a descriptor. */

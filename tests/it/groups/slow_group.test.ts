@@ -81,11 +81,14 @@ describe('a slow group', { concurrency: false }, () => {
   test('logins, logouts and messages share the commits of a group that is behind', async () => {
     const names = Array.from({ length: 20 }, (_, i) => `guest${i}`);
     await root.all(names.map((name) => `CREATE USER ${name} WITH PASSWORD '${PASSWORD}'`).join(';'));
+    await catchUp();
     const before = await appliedCommits(one);
     const logouts = [];
     blockDisk();
     for (const name of names) {
-      logouts.push((await zero.login(name, PASSWORD)).post('/v1/api/auth/logout', {}));
+      const guest = await zero.login(name, PASSWORD);
+      logouts.push(guest.post('/v1/api/auth/logout', {})); // Its response waits for group 1.
+      await eventually(async () => assert.equal((await guest.sql('SELECT 1')).http, 401));
       await root.ok('INSERT INTO news VALUES ($1)', [name]);
     }
     unblockDisk();

@@ -6,7 +6,7 @@ import type { Links } from './links.js';
 import { freePort } from './ports.js';
 import { eventually } from './random.js';
 import { type Config, makeStorageDir, Server, type StartOptions } from './server.js';
-import { settle } from './settle.js';
+import { ask, type Survey, settle } from './settle.js';
 
 export interface Sharded {
   /** The nodes of each group. */
@@ -112,5 +112,5 @@ export async function groupOf(root: Client, user: string): Promise<number> {
 /** Returns the number of log entries that the only node of a group has applied, once it is idle. */
 export async function appliedCommits(node: Server): Promise<number> {
   await settle(node);
-  return Number(await node.root().value('SELECT max(last_applied) FROM system.cluster_groups'));
+  return (await ask<Survey>(node, 'settle')).applied;
 }

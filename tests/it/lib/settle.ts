@@ -9,12 +9,14 @@ import { type Server, SETTLE_SOCKET } from './server.js';
 /** One server, or all nodes of a cluster or of its groups. */
 export type Servers = Server | Server[] | { groups: Server[][] };
 
-interface Survey {
+export interface Survey {
   busy: string;
   progress: number;
   group: number;
   leads: boolean;
   feed: number;
+  /** The index of the last log entry that the node has applied. The system tables show it only after a delay. */
+  applied: number;
 }
 
 /** Returns the nodes that are running, including the hidden one of the jobs `moving/`. */
