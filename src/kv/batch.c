@@ -653,8 +653,9 @@ uint32_t *kl_batch__unsorted(struct kl_batch *b, enum kl_cf cf, struct kl_slice 
     size_t n = 0, cap = 0;
     uint32_t *found = NULL;
     bool is_sorted = true;
-    for (uint32_t i = owner->run_starts[owner->n_runs]; i < b->n_ops; i++) {
-        kl_meter_add(KL_KV__SCAN_STEPS);
+    const uint32_t first = owner->run_starts[owner->n_runs];
+    kl_meter_add((b->n_ops - KL_MIN(b->n_ops, first)) * KL_KV__SCAN_STEPS);
+    for (uint32_t i = first; i < b->n_ops; i++) {
         if (op_has_prefix(b, i, cf, prefix)) {
             is_sorted = is_sorted && (n == 0 || index_by_key(&found[n - 1], &i, b) < 0);
             KL_GROW(found, cap, n + 1);
