@@ -35,7 +35,7 @@ async function assertBounded(endpoint: Endpoint, attacks: Attack[]): Promise<num
   return growth;
 }
 
-test('results that nobody reads use at most twice the budget', async () => {
+test('unread results use at most twice the budget', async () => {
   await assertBounded(RESULT, [
     { sockets: 1, reads: false, proxied: false },
     { sockets: 60, reads: false, proxied: false },

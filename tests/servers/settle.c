@@ -48,7 +48,7 @@ struct survey {
 struct barrier {
     struct kl_task task;
     sem_t ended;
-    uint64_t steps; /* of the thread that has run the task */
+    uint64_t steps; /* the meter of the thread that ran the task */
 };
 
 static void end_barrier(struct kl_task *t) {

@@ -69,7 +69,9 @@ export const backOff = (): Promise<void> => sleep(20); // timing: a busy loop wo
 export const pace = (): Promise<void> => (long ? Promise.resolve() : backOff());
 
 /** Varies the order of concurrent events by a random delay. The test must pass for any delay, including none. */
-export const jitter = (random: Random, maxMs: number): Promise<void> => sleep(random.int(maxMs + 1)); // timing: no condition can choose an arbitrary moment for a crash
+export function jitter(random: Random, maxMs: number): Promise<void> {
+  return sleep(random.int(maxMs + 1)); // timing: no condition can choose an arbitrary moment for a crash
+}
 
 /** Calls `probe` until it does not throw, and returns its result. Rethrows its last error after `patienceMs`. */
 export async function eventually<T>(probe: () => Promise<T> | T, patienceMs = PATIENCE_MS): Promise<T> {

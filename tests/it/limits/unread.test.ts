@@ -22,7 +22,7 @@ import { Wire } from '../lib/wire.js';
 import { workOf } from '../lib/work.js';
 import { Socket } from '../lib/ws.js';
 
-test('results that nobody reads are charged, and use at most twice the budget', async () => {
+test('unread results are charged, and use at most twice the budget', async () => {
   await assertLarge(RESULT);
   for (const sockets of [1, 60]) {
     const { peakBytes } = await workOf(server, () => attack(RESULT, { sockets, reads: false, proxied: false }));
