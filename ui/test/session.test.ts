@@ -5,6 +5,9 @@ import { assertAccessible, logIn, open, PASSWORD, startServer, submit } from './
 
 const server = await startServer();
 
+/** A page sends requests until it has reloaded after a logout, so the server may reject its last requests. */
+const AFTER_LOGOUT = /status of 401/;
+
 test('an account that was created with `kalam` can log in before an administrator exists', async () => {
   await server.root().ok("CREATE USER 'erin' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'");
   const { page, check } = await open(server);
@@ -24,11 +27,12 @@ test('the session survives a reload and is shared by tabs, and logout ends it in
   const other = await page.context().newPage();
   await other.goto(`${server.url}/ui/#/settings`);
   await other.getByText('server.port', { exact: true }).waitFor();
+  check();
   await other.getByRole('button', { name: 'More' }).click();
   await other.getByRole('menuitem', { name: 'Log out' }).click();
   await page.getByRole('button', { name: 'Log in' }).waitFor();
   await other.getByRole('button', { name: 'Log in' }).waitFor();
-  check();
+  check(AFTER_LOGOUT);
 });
 
 test("a wrong password shows the server's error message", { list: 'qualify' }, async () => {
@@ -107,6 +111,7 @@ test('drafts, history and saved queries belong to one account, and a password is
   await page.getByText('so it cannot be saved').waitFor();
   await page.keyboard.press('Escape');
   assert.doesNotMatch(await storage(), /Hidden/);
+  check();
 
   assert.doesNotMatch(await switchTo('gina'), /private|mine|hal/);
   assert.equal(await page.locator('[role=tab]').count(), 1);
@@ -120,7 +125,7 @@ test('drafts, history and saved queries belong to one account, and a password is
     .getByRole('dialog')
     .getByRole('button', { name: /^SELECT 'private'/ })
     .waitFor();
-  check();
+  check(AFTER_LOGOUT);
 });
 
 test('a failed logout shows a warning, and can be retried', { list: 'test-long' }, async () => {
@@ -135,10 +140,11 @@ test('a failed logout shows a warning, and can be retried', { list: 'test-long' 
   await warning.waitFor();
   await assertAccessible(page, 'failed logout');
   assert.equal(await status(), 200);
+  check();
 
   await page.unroute('**/auth/logout');
   await warning.getByRole('button', { name: 'Try again' }).click();
   await page.getByRole('button', { name: 'Log in' }).waitFor();
   assert.equal(await status(), 401);
-  check();
+  check(AFTER_LOGOUT);
 });

@@ -57,8 +57,8 @@ export interface OpenOptions extends BrowserContextOptions {
 
 export interface Ui {
   page: Page;
-  /** Fails if an unexpected error has occurred since the page was opened. */
-  check(): void;
+  /** Fails if an unexpected error has occurred since the page was opened. `allowed` matches further expected ones. */
+  check(allowed?: RegExp): void;
 }
 
 /** Opens the console in a new browser context, which has no session. */
@@ -78,7 +78,8 @@ export async function open(server: Server, { expected, address = '', ...extra }:
       record(`requested ${request.url()}`),
   );
   await page.goto(`${server.url}/ui/#/${address}`);
-  return { page, check: () => assert.deepEqual(errors, []) };
+  const unexpected = (allowed?: RegExp) => errors.filter((text) => !allowed?.test(text));
+  return { page, check: (allowed) => assert.deepEqual(unexpected(allowed), []) };
 }
 
 const users = new WeakMap<Server, Set<string>>();
