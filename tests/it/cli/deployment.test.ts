@@ -186,12 +186,6 @@ test('a release serves the assets of the five working releases before it', async
   await release('g', assets('g'));
   assert.equal(await served(), 'b.js c.js d.js e.js f.js g.js');
   assert.equal(p.read(`${CURRENT}/web/dist/assets/unhashed`), 'g');
-
-  // The script of version 0.1.0 has not archived the assets of the active release.
-  await p.run(`rm -r opt/assistant/assets ${CURRENT}/assets.tar ${CURRENT}/web/dist/assets/[b-f].js`);
-  await release('h', assets('h'));
-  await release('i', assets('i'));
-  assert.equal(await served(), 'g.js h.js i.js');
 });
 
 test('a released backend is an ES module that finds its files as in development', async (t) => {

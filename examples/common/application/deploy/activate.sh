@@ -83,11 +83,9 @@ kalam --file deploy/backups.sql
 # An open page loads its lazy components from the active release, which therefore also gets the hashed assets of the
 # previous ones. An archive has only a release's own assets, so that old ones do not accumulate.
 archives=/opt/assistant/assets
-for release in "$PWD" "$previous"; do
-    mkdir -p $archives "$release/web/dist/assets"
-    [ -e "$release/assets.tar" ] || tar cf "$release/assets.tar" -C "$release/web/dist" assets
-done
-# The active release has no archive if it has failed, or if an older version of this script has activated it.
+mkdir -p $archives web/dist/assets
+[ -e assets.tar ] || tar cf assets.tar -C web/dist assets
+# The active release has no archive if it has failed.
 archive=$archives/$(basename "$previous").tar
 [ -e "$archive" ] || cp "$previous/assets.tar" "$archive"
 find $archives -name '*.tar' -print0 | xargs -0 -r -n 1 tar x --skip-old-files -C web/dist -f
