@@ -63,6 +63,21 @@ const banned: Rule[] = [
   { files: source, pattern: /\b(gmtime|localtime|asctime|ctime|rand)\(/, advice: 'it is not thread-safe' },
   { files: /^src\/(?!crypto\/).*\.[ch]$/, pattern: /\bHMAC\(/, advice: 'use kl_hmac_sha256' },
   {
+    files: /^src\/(?!base\/format).*\.[ch]$/,
+    pattern: /(?<!KL_(WRITES|GATE)\(|\bstored_format [<>=!]+ )\bKL_FORMAT_(\d\w*|NEWEST)/,
+    advice: 'use KL_WRITES or KL_GATE, or compare the version of stored data in a variable named stored_format',
+  },
+  {
+    files: source,
+    pattern: /kl_format\(\) [<>=!]+ (\d+|KL_FORMAT_\w+)|\d [<>=!]+ kl_format\(\)/,
+    advice: 'use KL_WRITES, which stops compiling once every server writes the format',
+  },
+  {
+    files: source,
+    pattern: /(KL_WRITES|KL_GATE|kl_format_require)\((\d+|KL_FORMAT_NEWEST)/,
+    advice: 'name the release that added the format, as in KL_WRITES(KL_FORMAT_0_4)',
+  },
+  {
     files: /^tests\/unit\/.*\.c$/,
     pattern: /cmocka_unit_test\w*\(slow_/,
     advice: 'the name of a test that belongs to `make test-long` begins with test_long_',

@@ -19,11 +19,9 @@
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_0_4
+static _Atomic unsigned in_use = KL_FORMAT_NEWEST;
 
-static _Atomic unsigned in_use = NEWEST;
-
-unsigned kl_format_newest(void) { return NEWEST; }
+unsigned kl_format_newest(void) { return KL_FORMAT_NEWEST; }
 
 unsigned kl_format(void) { return atomic_load_explicit(&in_use, memory_order_relaxed); }
 

@@ -14,6 +14,18 @@
 #define KL_FORMAT_0_2 27      /* the format of version 0.2.0 */
 #define KL_FORMAT_0_3 28      /* the format of version 0.3.0 */
 #define KL_FORMAT_0_4 29      /* the format after version 0.3.0 */
+#define KL_FORMAT_NEWEST KL_FORMAT_0_4
+
+/* Yields the version that a feature waits for. It does not compile for an older version than the newest, because every
+ * server writes those, so that the gate is dead code. A reader of stored data compares the stored version instead. */
+#define KL_GATE(format)                                                                                                \
+    ((void)sizeof(struct {                                                                                             \
+        static_assert((format) == KL_FORMAT_NEWEST, "every server writes this format: delete the gate");               \
+        char unused;                                                                                                   \
+    }),                                                                                                                \
+        (format))
+/* Returns true if this process may write the encodings that `format` has added. */
+#define KL_WRITES(format) (kl_format() >= KL_GATE(format))
 
 unsigned kl_format_newest(void); /* Returns the newest format version that this binary supports. */
 /* Returns the version from which a cluster can be upgraded one server at a time. */

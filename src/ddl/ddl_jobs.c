@@ -147,7 +147,7 @@ static enum kl_rc kill_job(struct kl__ddl *d, struct kl_err *err) {
 static enum kl_rc purge_table(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_table *t = d->stmt->bound.plan->table;
     char id[KL__JOB_ID_BYTES];
-    KL_TRY(kl_format_require(KL_FORMAT_0_4, "PURGE TABLE", err));
+    KL_TRY(kl_format_require(KL_GATE(KL_FORMAT_0_4), "PURGE TABLE", err));
     enum kl_rc rc = kl__table_job(d->run->engine, "purge", t, KL_SLICE_NONE, id, err);
     if (rc == KL_E_EXISTS) {
         kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE, "table %s is already being purged",
@@ -165,7 +165,7 @@ static enum kl_rc purge_table(struct kl__ddl *d, struct kl_err *err) {
 static enum kl_rc pause_or_resume(struct kl__ddl *d, bool pauses, struct kl_err *err) {
     struct kl_engine *e = d->run->engine;
     const struct kl_table *t = d->stmt->bound.plan->table;
-    KL_TRY(kl_format_require(KL_FORMAT_0_4, pauses ? "PAUSE RETENTION" : "RESUME RETENTION", err));
+    KL_TRY(kl_format_require(KL_GATE(KL_FORMAT_0_4), pauses ? "PAUSE RETENTION" : "RESUME RETENTION", err));
     if (t != NULL && !kl__has_retention(e, t)) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             "table %s does not have the option RETAIN", t->qualified.ptr);

@@ -52,9 +52,9 @@ enum kl_rc kl__format_begin(struct kl_engine *e, struct kl_err *err) {
 
 /* Migrates the data, and records the new format in the same commit, so that no crash can skip a step. */
 static enum kl_rc op_migrate(struct kl__ddl_change *c, struct kl_err *err) {
-    unsigned format;
-    KL_TRY(kl_format_get(c->engine->options.store, &format, err));
-    enum kl_rc rc = format < KL_FORMAT_0_2 ? kl__index_reset_suspects(c->engine, 0, err) : KL_OK;
+    unsigned stored_format;
+    KL_TRY(kl_format_get(c->engine->options.store, &stored_format, err));
+    enum kl_rc rc = stored_format < KL_FORMAT_0_2 ? kl__index_reset_suspects(c->engine, 0, err) : KL_OK;
     KL_TRY(rc == KL_E_UNCHANGED ? KL_OK : rc);
     kl_format_put(c->batch, kl_format_newest());
     return kl_fault_check("format.migrate", err);

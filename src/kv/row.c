@@ -11,7 +11,6 @@
  *
  * These are pure functions that can be called from any thread. A value that does not have its column's type fails an
  * assertion, but row bytes are treated as untrusted input. */
-#include "base/format.h"
 #include "kv/kv.h"
 #include <endian.h>
 #include <stdlib.h>
@@ -234,7 +233,7 @@ enum kl_rc kl_row_encode(const struct kl_layout *l, const struct kl_row_head *he
     KL_ASSERT(head->schema_version == l->schema_version);
     size_t start = out->len;
     uint32_t omitted = 0;
-    for (unsigned i = 0, n = l->n_vectors > 0 && kl_format() >= KL_FORMAT_0_3 ? l->n_vectors : 0; i < n; i++) {
+    for (unsigned i = 0; i < l->n_vectors; i++) {
         omitted += vals[l->vectors[i]].null ? fixed_width(l->cols[l->vectors[i]].type) : 0;
     }
     size_t body = (l->n_cols + 7u) / 8 + (size_t)(l->fixed_size - omitted) + 4u * l->n_var;

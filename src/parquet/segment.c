@@ -71,7 +71,7 @@ static void encode_cols(struct kl_buf *out, const struct kl_segment *s) {
 
 void kl_segment_encode(const struct kl_segment *s, struct kl_buf *out) {
     KL_ASSERT(s->first_seq >= 0 && s->first_seq <= s->last_seq && s->n_groups > 0);
-    const bool has_tombstone = s->first_tombstone > s->first_seq && kl_format() >= KL_FORMAT_0_4;
+    const bool has_tombstone = s->first_tombstone > s->first_seq && KL_WRITES(KL_FORMAT_0_4);
     kl_buf_u8(out, (s->header.len > 0 ? FORMAT_ENCRYPTED : FORMAT) | (has_tombstone ? HAS_FIRST_TOMBSTONE : 0));
     kl_buf_varint(out, (uint64_t)(s->last_seq - s->first_seq));
     kl_buf_varint(out, s->number);

@@ -4,7 +4,6 @@
  * a room. The oldest index for which the first stripe shows this is chosen, or else the primary key. The order affects
  * only which rows share a block, so the copy stays valid if the index is dropped. */
 #include "parquet/stripe.h"
-#include "base/format.h"
 #include "catalog/index.h"
 #include "os/pacing.h"
 
@@ -120,7 +119,6 @@ enum kl_rc kl_parquet__stripe_first(struct kl_parquet__stripe *s, const struct k
     if (t->n_pk > 1 && n < KL_LEN(candidates)) {
         candidates[n++] = (struct kl_parquet__order){t->pk, t->n_pk};
     }
-    n = kl_format() >= KL_FORMAT_0_3 ? n : 0;
 
     KL_TRY(kl_parquet__stripe_next(s, d, n > 0, err));
     *ret = (struct kl_parquet__order){0};

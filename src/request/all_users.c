@@ -6,7 +6,6 @@
 #include "request/function_call.h"
 
 #include "auth/agent.h"
-#include "base/format.h"
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
 #include "request/write_reach.h"
@@ -109,8 +108,7 @@ enum kl_rc kl__all_users_check(struct kl__run *r, struct kl__stmt *s, struct kl_
     if (writes_rows) {
         KL_TRY(authorize(r, s, KL_ALL_USERS_WRITE, err));
         KL_TRY(check_write(r, s, err));
-        bool is_migration = kl_session_is_migration(&r->request->session) || kl_format() < KL_FORMAT_0_3;
-        s->session.cause = is_migration ? KL_CAUSE_MIGRATION : KL_CAUSE_ALL_USERS;
+        s->session.cause = kl_session_is_migration(&r->request->session) ? KL_CAUSE_MIGRATION : KL_CAUSE_ALL_USERS;
         if (plan->write->query == NULL) {
             return KL_OK;
         }

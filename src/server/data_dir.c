@@ -48,15 +48,17 @@ static enum kl_rc read_format(const char *dir, unsigned *ret, struct kl_err *err
     return KL_OK;
 }
 
-/* Raises the version in the file `format` before the server writes data. A cluster node records the baseline, because
- * its store has the cluster's version (commit/format_record.h). The caller holds the directory's lock. */
+/* Raises the version in the file `format` before the server writes data. A cluster node records the previous version,
+ * whose encodings its background work writes even while the cluster is outdated. Its store has the cluster's version
+ * (commit/format_record.h). The caller holds the directory's lock. */
 static enum kl_rc record_format(const struct kl_config *c, struct kl_err *err) {
-    unsigned stored = 0, format = kl_server_is_clustered(c) ? KL_FORMAT_BASELINE : kl_format_newest();
+    const bool is_clustered = kl_server_is_clustered(c);
+    unsigned stored = 0, format = is_clustered ? KL_MAX(kl_format_previous(), KL_FORMAT_BASELINE) : kl_format_newest();
     KL_TRY(read_format(c->storage_data_path, &stored, err));
     if (stored >= format) {
         return KL_OK;
     }
-    if (stored > 0) {
+    if (stored > 0 && !is_clustered) {
         kl_log_warn(
             "server", "upgrading the data from format %u to %u, which older versions cannot open", stored, format);
     }

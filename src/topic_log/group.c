@@ -17,7 +17,6 @@
  *
  * All group records of a topic are loaded when the first one is needed. A group that is not in memory after that is
  * new. */
-#include "base/format.h"
 #include "topic_log/export.h"
 #include "topic_log/internal.h"
 
@@ -251,10 +250,7 @@ void kl_topic__forget_group(struct kl_topic__state *s, uint32_t partition, struc
     }
 }
 
-/* No group has a tombstone in an older format, whose servers do not know KL_START_UNSEEN. */
-enum kl_topic_start kl_topic_default_start(void) {
-    return kl_format() >= KL_FORMAT_0_3 ? KL_START_UNSEEN : KL_START_EARLIEST;
-}
+enum kl_topic_start kl_topic_default_start(void) { return KL_START_UNSEEN; }
 
 uint64_t kl_topic__starting_offset(const struct kl_consume *c, const struct kl_topic__log *l) {
     switch (c->start) {
@@ -568,7 +564,7 @@ static bool writes_same_record(const struct kl_topic_op *a, const struct kl_topi
 
 void kl_topic__group_encode(const struct kl_progress *p, uint64_t generation, struct kl_buf *out) {
     uint8_t format = generation != 0 ? FORMAT_GENERATION : FORMAT;
-    if (p->lost_us != 0 && kl_format() >= KL_FORMAT_0_3) {
+    if (p->lost_us != 0) {
         format = FORMAT_LOSS;
     }
     kl_buf_u8(out, format);
@@ -630,7 +626,7 @@ enum kl_rc kl_topic__put_ack(struct kl_topic_log *ts, struct kl_topic__state *s,
         kl_progress_seek(p, 0); /* empties the bitmaps, so that the flush deletes them */
         kl_progress_flush(p, put_bitmap, &(struct bitmap_writer){kl_buf_view(&key), batch});
         kl_topic__forget_group(s, op->partition, op->group);
-        if (kl_format() >= KL_FORMAT_0_3 && !kl_slice_starts_with(op->group, KL_S(KL_CONNECTOR_GROUP_PREFIX))) {
+        if (!kl_slice_starts_with(op->group, KL_S(KL_CONNECTOR_GROUP_PREFIX))) {
             kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_topic__tombstone());
         } else {
             kl_batch_del(batch, KL_CF_META, kl_buf_view(&key));

@@ -17,7 +17,7 @@ kl_test_server(test-server kalamdb-server)
 # A simulated next version, for the upgrade tests: next_format.c wraps the functions that encode and decode formats.
 kl_test_server(test-server-next kalamdb-server-next next_format.c)
 foreach(function kl_format_newest kl_commit_log_entry kl_entry_open kl__frame_head kl__frame_next kl__job_encode
-        kl__job_decode kl__change_record_put)
+        kl__job_decode kl__change_record_put kl__user_path_put kl__template_expand)
     target_link_options(test-server-next PRIVATE LINKER:--wrap=${function})
 endforeach()
 

@@ -3,13 +3,15 @@
  * records also test checkpoints, which contain them.
  *
  * With the variable KL_NEWEST_FORMAT, it instead supports no format after that one, like an earlier release. A new
- * cluster of such servers therefore has not been upgraded. With 26, it also writes the change records of that format.
+ * cluster of such servers therefore has not been upgraded. It still writes the current encodings, except for the user
+ * ids in paths before format 28, and the change records of format 26.
  *
  * The linker redirects each call to a wrapped function F from another file to __wrap_F. The original function is
  * __real_F. */
 #include "base/format.h"
 #include "commit/commit.h"
 #include "raft/link.h"
+#include "storage/files/user_paths.h"
 #include "storage/history/format.h"
 #include "storage/jobs/jobs_internal.h"
 
@@ -30,6 +32,8 @@ WRAPPED(kl__frame_next);
 WRAPPED(kl__job_encode);
 WRAPPED(kl__job_decode);
 WRAPPED(kl__change_record_put);
+WRAPPED(kl__user_path_put);
+WRAPPED(kl__template_expand);
 
 unsigned next_kl_format_newest(void) {
     const char *limit = getenv("KL_NEWEST_FORMAT");
@@ -93,4 +97,19 @@ void next_kl__change_record_put(
     struct kl__change_record record = *c;
     record.covers_cascades &= kl_format() >= KL_FORMAT_0_2;
     real_kl__change_record_put(b, scope, &record, scratch);
+}
+
+/* ---- paths ---- */
+
+static enum kl__spelling spelling_of_format(enum kl__spelling spelling) {
+    return kl_format() < KL_FORMAT_0_3 ? KL__SPELLING_BARE : spelling;
+}
+
+void next_kl__user_path_put(struct kl_slice user, enum kl__spelling spelling, struct kl_buf *out) {
+    real_kl__user_path_put(user, spelling_of_format(spelling), out);
+}
+
+enum kl_rc next_kl__template_expand(const char *template, const struct kl_table *t, const struct kl_scope *scope,
+    enum kl__spelling spelling, struct kl_buf *out, struct kl_err *err) {
+    return real_kl__template_expand(template, t, scope, spelling_of_format(spelling), out, err);
 }

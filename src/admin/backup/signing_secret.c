@@ -1,6 +1,5 @@
 /* The digest has only 32 bits of a derived key, so it cannot be used to sign a token. */
 #include "admin/backup/signing_secret.h"
-#include "base/format.h"
 
 /* Gets the digests of the current secret and of the previous one. Neither is 0. */
 static void get_digests(struct kl_engine *e, uint32_t ret[2]) {
@@ -16,7 +15,7 @@ static void get_digests(struct kl_engine *e, uint32_t ret[2]) {
 uint32_t kl__backup_signing_digest(struct kl_engine *e) {
     uint32_t digests[2];
     get_digests(e, digests);
-    return kl_format() >= KL_FORMAT_0_3 ? digests[0] : 0;
+    return digests[0];
 }
 
 void kl__restore_report_signing_secret(const struct kl__restore_run *run) {

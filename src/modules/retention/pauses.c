@@ -62,7 +62,7 @@ bool kl__retention_is_paused(struct kl_engine *e, const struct kl_table *t) {
 
 void kl__retention_pause(
     const struct kl_engine *e, struct kl_batch *batch, const struct kl_table *t, enum kl__pause_cause cause) {
-    if (kl_format() >= KL_FORMAT_0_4 && kl__has_retention(e, t)) {
+    if (KL_WRITES(KL_FORMAT_0_4) && kl__has_retention(e, t)) {
         const struct kl_key key = key_of(t);
         kl_auto_buf value = {0};
         kl_buf_u8(&value, cause);
@@ -159,7 +159,7 @@ static bool has_obsolete_pause(struct kl_engine *e, const struct kl_cat *cat) {
 }
 
 void kl__pauses_tick(struct kl_engine *e) {
-    if (kl_format() < KL_FORMAT_0_4 || !kl_kv_is_writable(e->options.store)) {
+    if (!KL_WRITES(KL_FORMAT_0_4) || !kl_kv_is_writable(e->options.store)) {
         return;
     }
     kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);

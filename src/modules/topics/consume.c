@@ -1,6 +1,5 @@
 /* Consuming, acknowledging and publishing messages. See topics.h. */
 #include "auth/agent.h"
-#include "base/format.h"
 #include "modules/topics/audience.h"
 #include "modules/topics/connectors.h"
 #include "modules/topics/route.h"
@@ -344,10 +343,8 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__con
     enum kl_rc rc = KL_OK;
     bool more = true;
     c->commit = commit_follow_up;
-    /* A socket's node repeats its requests, and a poll of all partitions may miss a Raft group. A server of an
-     * older format confirms neither. */
-    bool may_be_lost = c->max_held > 0 ? e->cluster != NULL : c->partition < 0 && kl__has_other_groups(e);
-    c->is_unconfirmed = may_be_lost && kl_format() >= KL_FORMAT_0_3;
+    /* A socket's node repeats its requests, and a poll of all partitions may miss a Raft group. */
+    c->is_unconfirmed = c->max_held > 0 ? e->cluster != NULL : c->partition < 0 && kl__has_other_groups(e);
     kl_arena_init(&f.texts, 0);
     for (int i = 0; rc == KL_OK && more && i < TAKES_MAX; i++) {
         rc = take_batch(&f, c, &more, err);

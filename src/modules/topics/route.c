@@ -1,5 +1,4 @@
 /* Distributes consumer requests over the Raft groups; see route.h. */
-#include "base/format.h"
 #include "modules/state.h"
 #include "modules/topics/audience.h"
 #include "modules/topics/message_codec.h"
@@ -287,9 +286,7 @@ static enum kl_rc poll_groups(
         c->full &= rc == KL_OK && call.on.full;
     }
 
-    /* A server of an older format rejects a TAKE of no messages. */
-    if (c->count > 0 && failure == KL_OK && c->max_held == 0 && kl__has_other_groups(e) &&
-        kl_format() >= KL_FORMAT_0_3) {
+    if (c->count > 0 && failure == KL_OK && c->max_held == 0 && kl__has_other_groups(e)) {
         uint16_t skipped[KL_RAFT_GROUPS_MAX];
         for (size_t k = i; k < n; k++) {
             skipped[k - i] = groups[(first + k) % n];

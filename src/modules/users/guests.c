@@ -13,9 +13,7 @@ struct activity {
     int64_t last_us, queued_us;
 };
 
-static bool is_enabled(const struct kl_engine *e) {
-    return e->options.idle_guest_days > 0 && kl_format() >= KL_FORMAT_0_4;
-}
+static bool is_enabled(const struct kl_engine *e) { return e->options.idle_guest_days > 0 && KL_WRITES(KL_FORMAT_0_4); }
 
 static bool is_guest(const struct kl_user *u) { return u->auth_type == KL_AUTH_ANONYMOUS && u->deleted_us == 0; }
 
@@ -95,7 +93,7 @@ enum kl_rc kl__guest_erase(struct kl__writer *w, struct kl__shard *s, struct kl_
 }
 
 void kl__guests_restart_scan(struct kl_batch *batch) {
-    if (kl_format() >= KL_FORMAT_0_4) {
+    if (KL_WRITES(KL_FORMAT_0_4)) {
         kl_batch_del(batch, KL_CF_META, SCAN_KEY);
     }
 }

@@ -216,7 +216,7 @@ static bool knows_namesakes(const struct directory *d) {
 /* Returns the spelling of the directory in which a namesake creates files, or NULL if none does. */
 static const char *path_in_use(const struct directory *d) {
     for (const struct namesake *n = d->namesakes; n != d->namesakes + d->n_namesakes; n++) {
-        if (kl__spelling_in_use() == KL__SPELLING_BARE || kl__user_is_plain(n->scope.user)) {
+        if (kl__user_is_plain(n->scope.user)) {
             return n->path;
         }
     }

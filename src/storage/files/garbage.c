@@ -66,7 +66,7 @@ void kl__garbage_delete_record(struct kl__writer *w, struct kl__shard *s, struct
 }
 
 static bool may_wait(struct kl_engine *e, const char *storage_id) {
-    return kl_format() >= KL_FORMAT_0_4 && kl__storage_is_shared(e, storage_id);
+    return KL_WRITES(KL_FORMAT_0_4) && kl__storage_is_shared(e, storage_id);
 }
 
 void kl__garbage_put_replaced(

@@ -310,7 +310,7 @@ static enum kl_rc delete_object(struct kl_engine *e, const struct file *f, bool 
     /* Without a limit, such records would accumulate even for a bucket that keeps no versions. */
     bool is_abandoned =
         versions == KL_VERSIONS_UNKNOWN && g->is_deleted && kl_clock_wall_ms() / 1000 - g->due_s > UNLISTED_S;
-    *ret_has_versions = versions != KL_VERSIONS_NONE && !is_abandoned && kl_format() >= KL_FORMAT_0_4;
+    *ret_has_versions = versions != KL_VERSIONS_NONE && !is_abandoned && KL_WRITES(KL_FORMAT_0_4);
     return KL_OK;
 }
 

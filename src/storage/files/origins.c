@@ -1,6 +1,5 @@
 /* Encodes and reads the records of origins.h. */
 #include "storage/files/origins.h"
-#include "base/format.h"
 #include "storage/files/storages.h"
 #include "storage/writer/identity_keys.h"
 #include "storage/writer/state.h"
@@ -134,7 +133,7 @@ void kl__origin_encode(const struct kl__origin *o, struct kl_buf *key, struct kl
     kl_buf_u8(value, (uint8_t)o->state);
     kl_buf_le64(value, (uint64_t)o->since_us);
     kl_buf_u8(value, o->has_directory);
-    if (o->is_copy && kl_format() >= KL_FORMAT_0_3) {
+    if (o->is_copy) {
         kl_buf_u8(value, true);
     }
 }

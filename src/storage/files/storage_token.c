@@ -132,7 +132,7 @@ static enum kl_rc load_token(struct kl_engine *e, const char *storage_id, struct
     *ret = (struct token){.engine = e, .storage_id = storage_id};
     kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(storage_id));
-    if (s == NULL || kl_format() < KL_FORMAT_0_4 || !kl__storage_is_shared(e, storage_id) ||
+    if (s == NULL || !KL_WRITES(KL_FORMAT_0_4) || !kl__storage_is_shared(e, storage_id) ||
         kl__copied_shares(e, KL__INHERITED_STORAGE, kl_slice_str(kl__storage_base(e, s)))) {
         return KL_OK;
     }
@@ -385,7 +385,7 @@ void kl__tokens_adopt(struct kl_batch *batch) {
     kl_auto_buf value = {0};
     kl_buf_u8(&value, VERSION);
     kl_buf_le64(&value, (uint64_t)kl_clock_wall_us());
-    if (kl_format() >= KL_FORMAT_0_4) {
+    if (KL_WRITES(KL_FORMAT_0_4)) {
         kl_batch_put(batch, KL_CF_META, DECISION_KEY, kl_buf_view(&value));
     }
 }

@@ -354,7 +354,7 @@ enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storag
     KL_TRY(kl__own_directory(e, own, err));
     kl_buf_puts(out, own);
     const char *template = t->type == KL_TABLE_USER ? s->user_template : s->shared_template;
-    return kl__template_expand(template, t, &named, kl__spelling_in_use(), out, err);
+    return kl__template_expand(template, t, &named, KL__SPELLING_CURRENT, out, err);
 }
 
 void kl__manifest_path(const char *path, char ret[KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST)]) {

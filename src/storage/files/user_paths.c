@@ -1,15 +1,10 @@
 /* Implements user_paths.h. */
 #include "storage/files/user_paths.h"
-#include "base/format.h"
 #include "crypto/hmac.h"
 
 #include <stdio.h>
 
 #define HASH_BYTES 8
-
-enum kl__spelling kl__spelling_in_use(void) {
-    return kl_format() >= KL_FORMAT_0_3 ? KL__SPELLING_CURRENT : KL__SPELLING_BARE;
-}
 
 bool kl__user_is_plain(struct kl_slice user) {
     for (size_t i = 0; i < user.len; i++) {

@@ -3,8 +3,8 @@
  * Some storages treat different names as one. A disk may ignore case and Unicode normalization, and on Azure no path
  * component may end with a dot (source: "Naming and Referencing Containers, Blobs, and Metadata"). An id is *plain* if
  * it is ASCII without capitals, and ends with neither a dot nor a space. Any other id is followed by "%~" and 16 hex
- * digits of its hash. That sequence occurs in no escaped id. Formats before 28 have no such suffix, and their servers
- * would not erase a directory that has one. Any thread. */
+ * digits of its hash. That sequence occurs in no escaped id. The files that were written before format 28 keep
+ * their paths, which have no such suffix. Any thread. */
 #ifndef KL_STORAGE_FILES_USER_PATHS_H
 #define KL_STORAGE_FILES_USER_PATHS_H
 
@@ -17,8 +17,6 @@ enum kl__spelling {
     KL__SPELLING_CURRENT,
     KL__SPELLING_BARE, /* without the suffix */
 };
-/* Returns the spelling of new files, which depends on the format in use. */
-enum kl__spelling kl__spelling_in_use(void);
 /* Returns true if both spellings of the id are the same. */
 bool kl__user_is_plain(struct kl_slice user);
 /* Appends a user id to `out` as one path component, percent-encoding unsafe characters. */

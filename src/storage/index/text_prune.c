@@ -89,7 +89,7 @@ static bool put_shared_prefix(struct pruning *x, struct kl_slice written, struct
     while (n < written.len && n < stem.len && written.ptr[n] == stem.ptr[n]) {
         n++;
     }
-    if (n < KL__TEXT_SHARED_MIN || stem.len == KL_TEXT_STEM_BYTES || kl_format() < KL_FORMAT_0_4) {
+    if (n < KL__TEXT_SHARED_MIN || stem.len == KL_TEXT_STEM_BYTES || !KL_WRITES(KL_FORMAT_0_4)) {
         return false;
     }
     struct kl_key key;

@@ -102,7 +102,7 @@ static enum kl_rc run_expiry(struct kl_engine *e, struct kl__job *job, struct kl
 const struct kl__job_kind kl__expiry_kind = {.name = "expire", .prefix = "XP", .max_concurrent = 1, .run = run_expiry};
 
 static void submit_if_due(struct kl_engine *e) {
-    if (kl_format() < KL_FORMAT_0_4 || !kl_kv_is_writable(e->options.store) || !kl__jobs_are_loaded(e->jobs) ||
+    if (!KL_WRITES(KL_FORMAT_0_4) || !kl_kv_is_writable(e->options.store) || !kl__jobs_are_loaded(e->jobs) ||
         kl__job_is_active(e, JOB_KEY) || (kl__scrub_due_s(e) == INT64_MAX && !kl__due_has_slow_work(e))) {
         return;
     }

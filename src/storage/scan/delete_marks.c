@@ -83,7 +83,7 @@ void kl__cold_mark_dead(struct kl__shard *s, const struct kl__partition *p, int6
     kl_key_row(&k, &p->scope, p->table->id, seq);
     const uint32_t now_s = (uint32_t)(kl_clock_wall_ms() / 1000);
     kl_batch_put(s->batch, KL_CF_DEAD, kl_key_view(&k),
-        kl_format() >= KL_FORMAT_0_4 ? kl_slice(&now_s, sizeof(now_s)) : KL_SLICE_NONE);
+        KL_WRITES(KL_FORMAT_0_4) ? kl_slice(&now_s, sizeof(now_s)) : KL_SLICE_NONE);
 }
 
 int64_t kl__mark_time_s(struct kl_slice value) {

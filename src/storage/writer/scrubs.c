@@ -66,7 +66,7 @@ struct kl__due_key kl__scrub_due_key(uint16_t shard, int64_t at_s) {
 void kl__scrub_put(struct kl_batch *batch, int64_t at_s) {
     struct kl_key key = {.len = 1, .data = {KL_META_SCRUB}};
     kl_key_append_be64(&key, (uint64_t)at_s);
-    if (kl_format() >= KL_FORMAT_0_4) {
+    if (KL_WRITES(KL_FORMAT_0_4)) {
         kl_batch_put(batch, KL_CF_META, kl_key_view(&key), KL_SLICE_NONE);
     }
 }

@@ -1,6 +1,5 @@
 #include "txn/dml/tombstone.h"
 
-#include "base/format.h"
 #include "catalog/account_table.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
@@ -64,9 +63,8 @@ bool kl__tombstone_may_drop_values(const struct kl__dml *d) {
     struct kl__writer *w = d->writer;
     const struct kl_session *session = d->cmd->ctx->session;
 
-    /* A follower of version 0.2.0 holds all old rows of a log entry in memory, so they must fit here too. */
-    if (w->kind != KL__PRIVATE || !kl_table_is_stored(d->table) || kl_table_has_accounts(d->table) ||
-        kl_format() < KL_FORMAT_0_3 || d->is_undo || kl__journal_covers(w, d->table)) {
+    if (w->kind != KL__PRIVATE || !kl_table_is_stored(d->table) || kl_table_has_accounts(d->table) || d->is_undo ||
+        kl__journal_covers(w, d->table)) {
         return false;
     }
     if (d->cmd->ctx->erasure != NULL) {

@@ -100,6 +100,8 @@ test('the indexes of every group are rebuilt after a full stop, and by a restore
   for (const node of [one, zero]) {
     node.binary = serverBinary;
     await node.start();
+    // Group 1 can write the encodings of format 28 before group 0 has started, so versions 0.1 and 0.2 are locked out.
+    assert.equal(readFileSync(join(node.dataDir, 'format'), 'utf8'), '28\n');
   }
   await migration.reached();
   assert.deepEqual(await indexStates(zero), ['lower,building', 'open,building', 'plain,ready', 'sole,ready']);

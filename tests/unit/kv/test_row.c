@@ -1,6 +1,5 @@
 /* Tests the row codec: round trips for all types, the documented byte layout, lineage (the _seq of a row's first and
  * previous versions), tombstones and corrupt input. */
-#include "base/format.h"
 #include "store_test.h"
 
 static const struct kl_type column_types[] = {
@@ -217,7 +216,7 @@ static void test_bytes_are_as_documented(void **state) {
     kl_layout_deinit(&l);
 }
 
-/* Checks the bytes of a row with a NULL vector in both formats, and that each reads the same. */
+/* Checks the bytes of a row with a NULL vector, and that it reads like a row of format 27, which has zeros for it. */
 static void test_null_vector_has_no_bytes(void **state) {
     const struct kl_layout_col cols[] = {{1, {.id = KL_T_EMBEDDING, .dim = 2}}, {2, KL_TYPE(SMALLINT)}};
     const struct kl_val vals[] = {kl_val_null(KL_T_EMBEDDING), kl_val_int(KL_T_SMALLINT, 7)};
@@ -225,15 +224,13 @@ static void test_null_vector_has_no_bytes(void **state) {
     const struct kl_row_head head = {.schema_version = 5, .seq = 9, .origin_seq = 9};
     struct kl_layout l;
     kl_layout_init(&l, 5, cols, KL_LEN(cols));
+    kl_auto_buf buf = {0};
+    assert_ok(kl_row_encode(&l, &head, vals, &buf, NULL));
+    assert_true(kl_slice_eq(kl_buf_view(&buf), want[1]));
+
     for (unsigned i = 0; i < KL_LEN(want); i++) {
-        kl_auto_buf buf = {0};
         struct kl_row_view view;
         struct kl_val v;
-        kl_format_use(KL_FORMAT_0_2 + i);
-        assert_ok(kl_row_encode(&l, &head, vals, &buf, NULL));
-        assert_true(kl_slice_eq(kl_buf_view(&buf), want[i]));
-
-        kl_format_use(kl_format_newest());
         assert_ok(kl_row_open(&l, want[i], 9, &view));
         kl_row_get(&view, 0, &v);
         assert_true(v.null);

@@ -1,7 +1,6 @@
 /* Tests the row copy of a segment: its rows, when it is omitted, its use of the cache, and corruption. */
 #include "helper.h"
 
-#include "base/format.h"
 #include "parquet/row_copy.h"
 
 #include <fcntl.h>
@@ -203,15 +202,6 @@ static void rows_that_were_written_together_are_not_sorted(void **state) {
     fixture_deinit(&f);
 }
 
-static void a_copy_is_not_sorted_in_an_earlier_format(void **state) {
-    struct fixture f;
-    kl_format_use(KL_FORMAT_0_2);
-    rooms_init(&f, 0, 600, 20, 1);
-    kl_format_use(kl_format_newest());
-    assert_false(kl_segment_has_sorted_copy(&f.segment));
-    fixture_deinit(&f);
-}
-
 /* Checks that a corrupt byte anywhere in the copy fails some reads, and never yields a wrong row. */
 static void check_corruption(struct fixture f) {
     const struct kl_segment_part *parts = f.segment.parts;
@@ -263,7 +253,6 @@ int main(void) {
         TEST(rows_that_do_not_compress_have_no_copy),
         TEST(a_sorted_copy_has_the_rows_of_a_room_in_few_blocks),
         TEST(rows_that_were_written_together_are_not_sorted),
-        TEST(a_copy_is_not_sorted_in_an_earlier_format),
         TEST(corruption_is_detected),
         TEST(corruption_of_a_sorted_copy_is_detected),
     };

@@ -360,8 +360,8 @@ enum kl_rc kl__restore_publish(struct kl__restore_run *run,
 
 /* Returns true if the loaded entries of an index may be incomplete. Position 0 is the table, and its indexes follow. */
 static bool is_rebuilt(const struct kl__restore_run *run, const struct kl_table *t, uint32_t position) {
-    return position > 0 && kl_backup_info(run->backup)->format < KL_FORMAT_0_2 &&
-           kl__index_is_suspect(&t->indexes[position - 1]);
+    const unsigned stored_format = kl_backup_info(run->backup)->format;
+    return position > 0 && stored_format < KL_FORMAT_0_2 && kl__index_is_suspect(&t->indexes[position - 1]);
 }
 
 enum kl_rc kl__restore_add_table(

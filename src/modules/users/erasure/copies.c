@@ -290,7 +290,7 @@ static enum kl_rc note_if_owned(
     }
 
     const struct kl__note note = {.table = v.table_id,
-        .kind = deleter >= 0 && kl_format() >= KL_FORMAT_0_4 ? KL__NOTE_GONE : KL__NOTE_FOUND,
+        .kind = deleter >= 0 && KL_WRITES(KL_FORMAT_0_4) ? KL__NOTE_GONE : KL__NOTE_FOUND,
         .seq = copy->seq,
         .origin_seq = v.row.head.origin_seq,
         .user = kl__note_user(c->erasure->names[user]),

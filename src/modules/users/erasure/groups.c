@@ -3,11 +3,10 @@
  *
  *     input    phase u8 | random u64, so that no result of an earlier pass is reused | s user, ...
  *     result   nothing, or: a node is offline u8 | error message
- *              from format 28 also: 2 u8 | list of the storages that may keep files
+ *              or: 2 u8 | list of the storages that may keep files
  *
  * A failure is reported as a result, so that it does not interrupt the other groups. No shard moves during the pass,
  * because the topic messages of any shard may name a user. The pass lets the current moves finish first. */
-#include "base/format.h"
 #include "modules/users/erasure/job.h"
 #include "modules/users/erasure/responses.h"
 #include "modules/users/scrub_groups.h"
@@ -65,7 +64,7 @@ static enum kl_rc scrub_group(struct kl__task *t, const struct kl_map *users, st
     KL_TRY(kl__erase_responses(e, users, kl__job_stop(t->job), err));
 
     KL_TRY(kl__erase_from_disks(e, t->job, users, err));
-    if (files_rc == KL_OK && left.len > 0 && kl_format() >= KL_FORMAT_0_3) {
+    if (files_rc == KL_OK && left.len > 0) {
         kl_buf_u8(&t->result, RESULT_STORAGES);
         kl_buf_slice(&t->result, kl_buf_view(&left));
     }

@@ -75,13 +75,11 @@ static enum kl_rc respell_dir(void *ctx, const char *name) {
     return KL_OK;
 }
 
-/* Renames the directories of an earlier format, once no server can return to that format. It reads the names from the
- * export directory, because a lookup by name could find another user's on a disk that ignores case. */
+/* Renames the directories of an earlier format. It reads the names from the export directory, because a lookup by name
+ * could find another user's on a disk that ignores case. */
 static void respell_dirs(struct kl_engine *e) {
-    if (kl__spelling_in_use() == KL__SPELLING_CURRENT) {
-        /* The visitor logs its own failures. */
-        (void)each_dir(e, respell_dir, e);
-    }
+    /* The visitor logs its own failures. */
+    (void)each_dir(e, respell_dir, e);
 }
 
 static void put_dir(struct kl_engine *e, struct kl_slice user, enum kl__spelling spelling, char out[PATH_MAX]) {
@@ -116,7 +114,7 @@ static enum kl_rc user_dirs(struct kl_engine *e, struct kl_slice user, struct di
     if (kl_path_exists(bare)) {
         respell_dirs(e);
     }
-    put_dir(e, user, kl__spelling_in_use(), ret->paths[ret->n++]);
+    put_dir(e, user, KL__SPELLING_CURRENT, ret->paths[ret->n++]);
     if (alias[0] != '\0') {
         snprintf(ret->paths[ret->n++], PATH_MAX, "%s/%s", e->options.exports_dir, alias);
     }

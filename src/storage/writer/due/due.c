@@ -50,7 +50,7 @@ void kl__due_free(struct kl_engine *e) {
 
 /* ---- keys ---- */
 
-unsigned kl__due_n_kinds(void) { return kl_format() >= KL_FORMAT_0_4 ? KL__DUE_KINDS : KL__DUE_SCRUB; }
+unsigned kl__due_n_kinds(void) { return KL_WRITES(KL_FORMAT_0_4) ? KL__DUE_KINDS : KL__DUE_SCRUB; }
 
 struct kl_slice kl__due_bound(uint16_t shard, enum kl__due_lane lane, int64_t at_s, struct kl_key *out) {
     const char prefix[PREFIX_BYTES] = {KL_META_DUE, (char)(shard >> 8), (char)shard};
