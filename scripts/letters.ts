@@ -1,4 +1,4 @@
-// Converts the locale definition i18n_ctype on standard input to the lookup tables of src/base/letters.c.
+// Converts the locale definition i18n_ctype on standard input to the lookup tables of src/base/text/letters.c.
 // scripts/setup.sh runs it, and verifies the hash of its output.
 import { readFileSync } from 'node:fs';
 

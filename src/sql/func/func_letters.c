@@ -1,5 +1,5 @@
 /* String functions that work on characters: case conversion, trimming, padding, translation and code points. Strings
- * are UTF-8, and case conversion uses the tables of base/letters.c. */
+ * are UTF-8, and case conversion uses the tables of base/text/letters.c. */
 #include "sql/func/family.h"
 
 #define CHARACTER_STEPS 10 /* CPU steps charged for decoding and converting a character */

@@ -1,4 +1,4 @@
-/* Character sets of regular expressions. Classes come from base/letters.c, and ranges are ordered by code point. */
+/* Character sets of regular expressions. Classes come from base/text/letters.c. Ranges are ordered by code point. */
 #include "sql/regex/regex_internal.h"
 
 #include <stdlib.h>
