@@ -181,6 +181,7 @@ enum kl_rc kl_duckdb_new(const struct kl_duckdb_options *options, struct kl_duck
         d->temp_dir = kl_xprintf("%s/spill-%016llx", options->temp_dir, (unsigned long long)kl_random_u64());
     }
     kl_map_init(&d->plans);
+    kl_lru_init(&d->plan_lru, options->max_prepared ? options->max_prepared : 256, d->options.memory_bytes / 4);
     kl_arena_init(&d->native_arena, CALL_BYTES);
     kl_duckdb_watchdog_start();
     enum kl_rc rc = open_instance(d, err);

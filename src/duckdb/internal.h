@@ -3,6 +3,7 @@
 #ifndef KL_DUCKDB_INTERNAL_H
 #define KL_DUCKDB_INTERNAL_H
 
+#include "base/lru.h"
 #include "duckdb/api.h"
 #include "types/pg_type.h"
 #include "types/row_batch.h"
@@ -61,9 +62,9 @@ enum kl_rc kl_duckdb__load(struct kl_err *err);
  * retain it for later queries. Takes some milliseconds. Thread-safe. */
 void kl_duckdb__release_memory(void);
 
-/* A prepared statement, cached by plan id. The entries form a list from most to least recently used. */
+/* A prepared statement, cached by plan id. */
 struct kl_duckdb_plan {
-    struct kl_duckdb_plan *newer, *older;
+    struct kl_lru_link lru;
     uint64_t id;
     duckdb_prepared_statement stmt;
     unsigned runs;
@@ -102,8 +103,7 @@ struct kl_duckdb {
     struct kl_arena native_arena;
     /* cache of prepared statements */
     struct kl_map plans;
-    struct kl_duckdb_plan *newest, *oldest;
-    size_t plan_bytes;                      /* estimated size of all cached plans */
+    struct kl_lru plan_lru;
     duckdb_prepared_statement memory_query; /* measures the memory that cached statements retain; may be NULL */
     unsigned memory_query_runs;
     /* The following fields are protected by the watchdog's lock. */

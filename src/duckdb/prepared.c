@@ -18,19 +18,6 @@
 
 static struct kl_slice id_key(const uint64_t *id) { return kl_slice(id, sizeof(*id)); }
 
-static void unlink_plan(struct kl_duckdb *d, struct kl_duckdb_plan *p) {
-    *(p->newer ? &p->newer->older : &d->newest) = p->older;
-    *(p->older ? &p->older->newer : &d->oldest) = p->newer;
-    p->newer = p->older = NULL;
-}
-
-static void push_newest(struct kl_duckdb *d, struct kl_duckdb_plan *p) {
-    p->older = d->newest;
-    p->newer = NULL;
-    *(d->newest ? &d->newest->newer : &d->oldest) = p;
-    d->newest = p;
-}
-
 static void free_plan(struct kl_duckdb_plan *p) {
     if (p->stmt) {
         kl_dk.destroy_prepare(&p->stmt);
@@ -41,16 +28,13 @@ static void free_plan(struct kl_duckdb_plan *p) {
 
 static void evict_plan(struct kl_duckdb *d, struct kl_duckdb_plan *p) {
     kl_map_del(&d->plans, id_key(&p->id));
-    unlink_plan(d, p);
-    d->plan_bytes -= p->bytes;
+    kl_lru_remove(&d->plan_lru, &p->lru);
     free_plan(p);
 }
 
-static size_t max_held_bytes(const struct kl_duckdb *d) { return d->options.memory_bytes / 4; }
-
 void kl_duckdb__evict_all_plans(struct kl_duckdb *d) {
-    while (d->oldest) {
-        evict_plan(d, d->oldest);
+    KL_LRU_EACH (struct kl_duckdb_plan, p, &d->plan_lru) {
+        evict_plan(d, p);
     }
     kl_dk.destroy_prepare(&d->memory_query);
 }
@@ -82,7 +66,7 @@ static size_t retained_bytes(struct kl_duckdb *d) {
 
 /* DuckDB does not report which statement holds the memory, so all of them are evicted. */
 void kl_duckdb__limit_retained_memory(struct kl_duckdb *d) {
-    if (d->broken || d->plan_bytes > max_held_bytes(d) || retained_bytes(d) > max_held_bytes(d)) {
+    if (d->broken || d->plan_lru.bytes > d->plan_lru.max_bytes || retained_bytes(d) > d->plan_lru.max_bytes) {
         kl_duckdb__evict_all_plans(d);
     }
 }
@@ -187,8 +171,7 @@ enum kl_rc kl_duckdb__prepare(
         p = NULL;
     }
     if (p) {
-        unlink_plan(d, p);
-        push_newest(d, p);
+        kl_lru_touch(&d->plan_lru, &p->lru);
         *ret = p;
         return KL_OK;
     }
@@ -202,16 +185,11 @@ enum kl_rc kl_duckdb__prepare(
         free_plan(p);
         return rc;
     }
-    size_t max = d->options.max_prepared ? d->options.max_prepared : 256;
-    while (d->plans.count >= max) {
-        evict_plan(d, d->oldest);
+    while (kl_lru_is_full(&d->plan_lru, p->bytes)) {
+        evict_plan(d, KL_LRU_OLDEST(struct kl_duckdb_plan, &d->plan_lru));
     }
-    while (d->oldest && d->plan_bytes + p->bytes > max_held_bytes(d)) {
-        evict_plan(d, d->oldest);
-    }
-    d->plan_bytes += p->bytes;
     kl_map_put(&d->plans, id_key(&p->id), p);
-    push_newest(d, p);
+    kl_lru_add(&d->plan_lru, &p->lru, p->bytes);
     *ret = p;
     return KL_OK;
 }

@@ -5,7 +5,6 @@
 
 #define HELD_MS_MAX 30000
 #define LARGE_BYTES ((size_t)4 << 20)
-#define LARGE_BUDGET_FACTOR 4
 
 bool kl_live__merge_key_update(const struct kl_change *changes, size_t n, size_t i, struct kl_change *ret) {
     const struct kl_change *first = &changes[i], *second = first + 1;
@@ -107,7 +106,7 @@ static struct kl_live__commit_copy *copy_operations(struct kl_live__registry *r)
 /* ---- eviction ---- */
 
 /* Large commits have their own list and budget, so that they cannot displace small ones. */
-static struct kl_live__commits *list_of(const struct kl_live__commit_copy *copy) {
+static struct kl_lru *list_of(const struct kl_live__commit_copy *copy) {
     return &copy->live->commits[copy->bytes > LARGE_BYTES];
 }
 
@@ -119,22 +118,19 @@ static bool has_expired(const struct kl_live__commit_copy *copy) {
 static struct kl_live__commit_copy *detach(struct kl_live__commit *c) {
     struct kl_live__commit_copy *copy = c->copy;
     if (copy != NULL) {
-        struct kl_live__commits *list = list_of(copy);
-        *(c->older != NULL ? &c->older->newer : &list->oldest) = c->newer;
-        *(c->newer != NULL ? &c->newer->older : &list->newest) = c->older;
-        list->bytes -= copy->bytes;
+        kl_lru_remove(list_of(copy), &c->lru);
         c->copy = NULL;
     }
     return copy;
 }
 
-/* Evicts the oldest copies while they have expired, or the later ones use `limit` bytes. A copy's own size does not
+/* Evicts the oldest copies while they have expired, or the later ones fill the budget. A copy's own size does not
  * count, because the writer thread has already held that commit in memory. */
-static void evict(struct kl_live *l, struct kl_live__commits *list, size_t limit) {
+static void evict(struct kl_live *l, struct kl_lru *list) {
     for (bool is_due = true; is_due;) {
         pthread_mutex_lock(&l->lock);
-        struct kl_live__commit *c = list->oldest;
-        is_due = c != NULL && (list->bytes - c->copy->bytes >= limit || has_expired(c->copy));
+        struct kl_live__commit *c = KL_LRU_OLDEST(struct kl_live__commit, list);
+        is_due = c != NULL && (list->bytes - c->copy->bytes >= list->max_bytes || has_expired(c->copy));
         struct kl_live__commit_copy *copy = is_due ? detach(c) : NULL;
         pthread_mutex_unlock(&l->lock);
         kl_live__commit_unpin(copy);
@@ -148,20 +144,17 @@ struct kl_live__commit *kl_live__commit_copy(struct kl_live__registry *r) {
         return r->commit.copy;
     }
     struct kl_live *l = r->live;
-    evict(l, &l->commits[0], l->options.max_backlog_bytes);
-    evict(l, &l->commits[1], LARGE_BUDGET_FACTOR * l->options.max_backlog_bytes);
+    evict(l, &l->commits[0]);
+    evict(l, &l->commits[1]);
     struct kl_live__commit_copy *copy = copy_operations(r);
     if (copy == NULL) {
         return NULL;
     }
 
-    struct kl_live__commits *list = list_of(copy);
     struct kl_live__commit *c = r->commit.copy = kl_xmalloc(sizeof(*c));
     pthread_mutex_lock(&l->lock);
-    *c = (struct kl_live__commit){.refs = 1, .live = l, .copy = copy, .older = list->newest};
-    *(c->older != NULL ? &c->older->newer : &list->oldest) = c;
-    list->newest = c;
-    list->bytes += copy->bytes;
+    *c = (struct kl_live__commit){.refs = 1, .live = l, .copy = copy};
+    kl_lru_add(list_of(copy), &c->lru, copy->bytes);
     pthread_mutex_unlock(&l->lock);
     return c;
 }

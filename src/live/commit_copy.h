@@ -34,8 +34,8 @@ struct kl_live__commit {
     _Atomic uint32_t refs;
     struct kl_live *live;
     /* The following fields are protected by live->lock. */
-    struct kl_live__commit_copy *copy;     /* a counted reference, or NULL after its eviction */
-    struct kl_live__commit *older, *newer; /* in live->commits, while `copy` is set */
+    struct kl_live__commit_copy *copy; /* a counted reference, or NULL after its eviction */
+    struct kl_lru_link lru;            /* in live->commits, while `copy` is set */
 };
 
 /* Returns true if the change replaces a version that it does not hold, because that is archived or too large. */

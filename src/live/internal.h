@@ -54,6 +54,7 @@
 #ifndef KL_LIVE_INTERNAL_H
 #define KL_LIVE_INTERNAL_H
 
+#include "base/lru.h"
 #include "live/observer.h"
 #include "sql/exec/reads.h"
 
@@ -950,10 +951,7 @@ struct kl_live {
     _Atomic uint64_t next_client, n_subs, n_subs_peak, n_flush_subs;
     _Atomic size_t change_bytes; /* memory of the queued changes (change_queue.h); limited by max_backlog_bytes */
     /* the small and the large copies of commits (commit_copy.h); protected by `lock` */
-    struct kl_live__commits {
-        struct kl_live__commit *oldest, *newest;
-        size_t bytes;
-    } commits[2];
+    struct kl_lru commits[2];
     pthread_mutex_t lock;
     /* list of per-loop states, newest first; entries are added under `lock` and never removed */
     struct kl_live__hub *_Atomic hubs;

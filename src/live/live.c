@@ -5,6 +5,7 @@
 #include "live/rerun.h"
 
 #define CORES_PER_RESULT_LOOP 4
+#define LARGE_BUDGET_FACTOR 4 /* multiplies the budget for the copies of large commits */
 
 struct kl_live *kl_live_new(const struct kl_live_options *o) {
     struct kl_live *l = kl_xcalloc(1, sizeof(*l));
@@ -26,6 +27,8 @@ struct kl_live *kl_live_new(const struct kl_live_options *o) {
     l->started_ns = kl_clock_mono_ns();
     pthread_mutex_init(&l->lock, NULL);
     kl_map_init(&l->per_user);
+    kl_lru_init(&l->commits[0], SIZE_MAX, l->options.max_backlog_bytes);
+    kl_lru_init(&l->commits[1], SIZE_MAX, LARGE_BUDGET_FACTOR * l->options.max_backlog_bytes);
     l->memory = kl_live__memory_new(o->budget, kl_live__subs_end_evicted);
     return l;
 }

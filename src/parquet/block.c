@@ -86,38 +86,24 @@ struct kl_parquet__key kl_parquet__key_of(const struct kl_segment *s, size_t gro
 
 static struct kl_slice key_view(const struct kl_parquet__key *k) { return kl_slice(k, sizeof(*k)); }
 
-static void unlink_block(struct kl_block *b) {
-    *(b->newer ? &b->newer->older : &b->list->newest) = b->older;
-    *(b->older ? &b->older->newer : &b->list->oldest) = b->newer;
-    b->newer = b->older = NULL;
-}
-
-static void push_newest(struct kl_block *b) {
-    struct kl_parquet__lru *list = b->list;
-    b->older = list->newest;
-    b->newer = NULL;
-    *(list->newest ? &list->newest->newer : &list->oldest) = b;
-    list->newest = b;
-}
-
 static void drop_block(struct kl_parquet__cache *c, struct kl_block *b) {
-    size_t bytes = kl_block_bytes(b);
     kl_map_del(&c->blocks, key_view(&b->key));
-    unlink_block(b);
-    b->list->bytes -= bytes;
-    c->bytes -= bytes;
+    c->bytes -= b->lru.bytes;
+    kl_lru_remove(b->list, &b->lru);
     kl_block_release(b);
 }
 
 /* Returns the block to evict next from a full cache, or NULL if it is empty. */
 static struct kl_block *oldest_block(const struct kl_parquet__cache *c) {
-    return c->regular.oldest != NULL ? c->regular.oldest : c->probation.oldest;
+    return KL_LRU_OLDEST(struct kl_block, c->regular.count > 0 ? &c->regular : &c->probation);
 }
 
 void kl_parquet__cache_init(struct kl_parquet__cache *c, size_t max_bytes) {
     *c = (struct kl_parquet__cache){.max_bytes = max_bytes};
     pthread_mutex_init(&c->lock, NULL);
     kl_map_init(&c->blocks);
+    kl_lru_init(&c->regular, SIZE_MAX, SIZE_MAX);
+    kl_lru_init(&c->probation, SIZE_MAX, KL_MIN(max_bytes / PROBATION_SHARE, PROBATION_BYTES_MAX));
 }
 
 void kl_parquet__cache_deinit(struct kl_parquet__cache *c) {
@@ -134,8 +120,7 @@ void kl_parquet__cache_deinit(struct kl_parquet__cache *c) {
 static struct kl_block *find(struct kl_parquet__cache *c, const struct kl_parquet__key *key) {
     struct kl_block *b = kl_map_get(&c->blocks, key_view(key));
     if (b) {
-        unlink_block(b);
-        push_newest(b);
+        kl_lru_touch(b->list, &b->lru);
         kl_block_ref(b);
     }
     return b;
@@ -175,7 +160,7 @@ bool kl_parquet__cache_admits(struct kl_parquet__cache *c, const struct kl_block
 }
 
 /* Counts the load of a block, and returns the list that it belongs in. The caller holds the lock. */
-static struct kl_parquet__lru *choose_list(struct kl_parquet__cache *c, const struct kl_block *b) {
+static struct kl_lru *choose_list(struct kl_parquet__cache *c, const struct kl_block *b) {
     if (!has_rows(&b->key) || b->rows.len < b->n_rows * WIDE_ROW_BYTES) {
         return &c->regular;
     }
@@ -196,16 +181,14 @@ struct kl_block *kl_parquet__cache_put(struct kl_parquet__cache *c, struct kl_pa
     struct kl_block *existing = find(c, &b->key);
     if (!existing && bytes <= c->max_bytes) {
         b->list = choose_list(c, b);
-        while (b->list == &c->probation && b->list->oldest != NULL &&
-               b->list->bytes + bytes > KL_MIN(c->max_bytes / PROBATION_SHARE, PROBATION_BYTES_MAX)) {
-            drop_block(c, b->list->oldest);
+        while (kl_lru_is_full(b->list, bytes)) {
+            drop_block(c, KL_LRU_OLDEST(struct kl_block, b->list));
         }
         while (c->bytes + bytes > c->max_bytes) {
             drop_block(c, oldest_block(c));
         }
         kl_map_put(&c->blocks, key_view(&b->key), b);
-        push_newest(b);
-        b->list->bytes += bytes;
+        kl_lru_add(b->list, &b->lru, bytes);
         c->bytes += bytes;
         kl_block_ref(b);
     }

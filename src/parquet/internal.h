@@ -2,6 +2,7 @@
 #ifndef KL_PARQUET_INTERNAL_H
 #define KL_PARQUET_INTERNAL_H
 
+#include "base/lru.h"
 #include "crypto/file.h"
 #include "os/memory_file.h"
 #include "os/os.h"
@@ -17,14 +18,10 @@ struct kl_duckdb;
 
 #define KL_PARQUET__LOAD_COUNTERS 1024
 
-struct kl_parquet__lru {
-    struct kl_block *newest, *oldest;
-    size_t bytes;
-};
 struct kl_parquet__cache {
     pthread_mutex_t lock;
     struct kl_map blocks; /* blocks by cache key; this and the following fields are protected by lock */
-    struct kl_parquet__lru regular, probation;
+    struct kl_lru regular, probation;
     size_t bytes, max_bytes;
     uint64_t hits, misses;
     uint64_t n_offered; /* number of calls of kl_parquet__cache_admits for which the cache was full */
@@ -195,8 +192,8 @@ struct kl_block {
         int64_t seq;
         size_t end; /* end offset of the row's bytes in `rows` */
     } * entries;
-    struct kl_parquet__lru *list; /* the LRU list; this and the following fields are protected by the cache's lock */
-    struct kl_block *newer, *older;
+    struct kl_lru *list; /* the LRU list; this and the following fields are protected by the cache's lock */
+    struct kl_lru_link lru;
     struct kl_parquet__key key;
 };
 /* Creates an empty block with one reference. */

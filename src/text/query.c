@@ -5,6 +5,8 @@
  * <2> 'art'. */
 #include "text/query.h"
 
+#include "base/lru.h"
+
 #include <pthread.h>
 #include <stdlib.h>
 
@@ -253,41 +255,38 @@ void kl_text_query_print(const struct kl_text_query *q, struct kl_buf *out) {
 #define CACHED_QUERIES 8
 
 struct cached_query {
+    struct kl_lru_link lru;
     struct kl_text_query *query;
-    char *text;
-    size_t len;
     int language, syntax;
-    uint64_t used;
-};
-struct query_cache {
-    struct cached_query slots[CACHED_QUERIES];
-    uint64_t clock;
+    size_t len;
+    char text[];
 };
 
 static pthread_key_t cache_key;
 
-static void drop(struct cached_query *k) {
+static void drop(struct kl_lru *all, struct cached_query *k) {
+    kl_lru_remove(all, &k->lru);
     kl_text_query_free(k->query);
-    free(k->text);
-    *k = (struct cached_query){0};
+    free(k);
 }
 
 static void drop_all(void *p) {
-    struct query_cache *all = p;
-    for (size_t i = 0; i < CACHED_QUERIES; i++) {
-        drop(&all->slots[i]);
+    struct kl_lru *all = p;
+    KL_LRU_EACH (struct cached_query, k, all) {
+        drop(all, k);
     }
     free(all);
 }
 
 static void create_key(void) { KL_MUST(pthread_key_create(&cache_key, drop_all) == 0); }
 
-static struct query_cache *thread_cache(void) {
+static struct kl_lru *thread_cache(void) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     pthread_once(&once, create_key);
-    struct query_cache *all = pthread_getspecific(cache_key);
+    struct kl_lru *all = pthread_getspecific(cache_key);
     if (!all) {
-        all = kl_xcalloc(1, sizeof(*all));
+        all = kl_xmalloc(sizeof(*all));
+        kl_lru_init(all, CACHED_QUERIES, SIZE_MAX);
         KL_MUST(pthread_setspecific(cache_key, all) == 0);
     }
     return all;
@@ -295,28 +294,22 @@ static struct query_cache *thread_cache(void) {
 
 /* Returns a query from this thread's cache. On a miss, parses the query and evicts the least recently used one. */
 static enum kl_rc get(int language, int syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err) {
-    struct query_cache *all = thread_cache();
-    struct cached_query *oldest = &all->slots[0];
-    for (struct cached_query *k = all->slots; k < all->slots + CACHED_QUERIES; k++) {
-        if (k->query && k->language == language && k->syntax == syntax &&
-            kl_slice_eq(kl_slice(k->text, k->len), text)) {
-            k->used = ++all->clock;
+    struct kl_lru *all = thread_cache();
+    KL_LRU_EACH_RECENT (struct cached_query, k, all) {
+        if (k->language == language && k->syntax == syntax && kl_slice_eq(kl_slice(k->text, k->len), text)) {
+            kl_lru_touch(all, &k->lru);
             *ret = k->query;
             return KL_OK;
         }
-        oldest = k->used < oldest->used ? k : oldest;
     }
-    struct kl_text_query *q;
-    KL_TRY(create_query(language, syntax, text, &q, err));
-    drop(oldest);
-    *oldest = (struct cached_query){.query = q,
-        .text = kl_xmalloc(text.len + 1),
-        .len = text.len,
-        .language = language,
-        .syntax = syntax,
-        .used = ++all->clock};
-    memcpy(oldest->text, text.len ? text.ptr : "", text.len);
-    *ret = q;
+    KL_TRY(create_query(language, syntax, text, ret, err));
+    if (kl_lru_is_full(all, 0)) {
+        drop(all, KL_LRU_OLDEST(struct cached_query, all));
+    }
+    struct cached_query *k = kl_xmalloc(sizeof(*k) + text.len);
+    *k = (struct cached_query){.query = *ret, .language = language, .syntax = syntax, .len = text.len};
+    memcpy(k->text, text.len ? text.ptr : "", text.len);
+    kl_lru_add(all, &k->lru, 0);
     return KL_OK;
 }
 

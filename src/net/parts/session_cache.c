@@ -3,9 +3,10 @@
  * the user, but never causes a wrong result. */
 #include "net/parts/parts.h"
 
+#include "base/lru.h"
+
 #include <openssl/crypto.h>
 #include <stdlib.h>
-#include <sys/queue.h>
 
 #define BUCKETS 16384
 #define BYTES_MAX ((size_t)16 << 20)
@@ -13,7 +14,7 @@
 
 struct entry {
     LIST_ENTRY(entry) in_bucket;
-    TAILQ_ENTRY(entry) by_use;
+    struct kl_lru_link lru;
     uint64_t hash, generation;
     /* minute_s is the time of the last cache hit that was reported as the first in its minute (first_in_minute). */
     int64_t expires_s, minute_s;
@@ -23,14 +24,13 @@ struct entry {
 };
 
 struct kl_session_cache {
-    TAILQ_HEAD(, entry) by_use; /* the least recently used entry is first */
-    size_t bytes;
+    struct kl_lru lru;
     LIST_HEAD(, entry) buckets[BUCKETS];
 };
 
 struct kl_session_cache *kl_session_cache_new(void) {
     struct kl_session_cache *c = kl_xcalloc(1, sizeof *c);
-    TAILQ_INIT(&c->by_use);
+    kl_lru_init(&c->lru, SIZE_MAX, BYTES_MAX);
     return c;
 }
 
@@ -49,22 +49,11 @@ static bool same(const char *a, const char *b, size_t n) {
     return differ == 0;
 }
 
-static size_t entry_bytes(const struct entry *e) { return sizeof *e + e->key_len + e->user_len + e->claims_len; }
-
 static void drop(struct kl_session_cache *c, struct entry *e) {
     LIST_REMOVE(e, in_bucket);
-    TAILQ_REMOVE(&c->by_use, e, by_use);
-    c->bytes -= entry_bytes(e);
+    kl_lru_remove(&c->lru, &e->lru);
     OPENSSL_cleanse(e->bytes, e->key_len);
     free(e);
-}
-
-/* Evicts the least recently used entries until the others fit in `bytes`. */
-static void shrink(struct kl_session_cache *c, size_t bytes) {
-    for (struct entry *e = TAILQ_FIRST(&c->by_use), *next; c->bytes > bytes; e = next) {
-        next = TAILQ_NEXT(e, by_use);
-        drop(c, e);
-    }
 }
 
 static struct entry *find(struct kl_session_cache *c, struct kl_slice key, uint64_t hash) {
@@ -79,7 +68,9 @@ void kl_session_cache_free(struct kl_session_cache *c) {
     if (!c) {
         return;
     }
-    shrink(c, 0);
+    KL_LRU_EACH (struct entry, e, &c->lru) {
+        drop(c, e);
+    }
     free(c);
 }
 
@@ -89,8 +80,7 @@ bool kl_session_cache_get(
     if (!e || now_s >= e->expires_s) {
         return false;
     }
-    TAILQ_REMOVE(&c->by_use, e, by_use);
-    TAILQ_INSERT_TAIL(&c->by_use, e, by_use);
+    kl_lru_touch(&c->lru, &e->lru);
     *ret = (struct kl_cached_session){.user = kl_slice(e->bytes + e->key_len, e->user_len),
         .claims = kl_slice(e->bytes + e->key_len + e->user_len, e->claims_len),
         .grant = e->grant,
@@ -106,7 +96,8 @@ void kl_session_cache_put(struct kl_session_cache *c, struct kl_slice key, const
         return;
     }
     uint64_t hash = kl_slice_hash(key);
-    struct entry *e = kl_xmalloc(sizeof *e + key.len + s->user.len + s->claims.len);
+    size_t bytes = sizeof(struct entry) + key.len + s->user.len + s->claims.len;
+    struct entry *e = kl_xmalloc(bytes);
     *e = (struct entry){.hash = hash,
         .generation = s->generation,
         .expires_s = s->expires_s,
@@ -121,11 +112,12 @@ void kl_session_cache_put(struct kl_session_cache *c, struct kl_slice key, const
     }
 
     struct entry *old = find(c, key, hash);
-    LIST_INSERT_HEAD(&c->buckets[hash % BUCKETS], e, in_bucket);
-    TAILQ_INSERT_TAIL(&c->by_use, e, by_use);
-    c->bytes += entry_bytes(e);
     if (old) {
         drop(c, old);
     }
-    shrink(c, BYTES_MAX);
+    while (kl_lru_is_full(&c->lru, bytes)) {
+        drop(c, KL_LRU_OLDEST(struct entry, &c->lru));
+    }
+    LIST_INSERT_HEAD(&c->buckets[hash % BUCKETS], e, in_bucket);
+    kl_lru_add(&c->lru, &e->lru, bytes);
 }

@@ -6,6 +6,7 @@
  * by every table whose name appears in its text, in a view, or in one of its policies, because a new table may shadow
  * another table of the same name. */
 #include "sql/plan/plan_cache.h"
+#include "base/lru.h"
 #include "catalog/compare.h"
 #include "sql/plan/fingerprint_cache.h"
 #include "sql/plan/policy_filter.h"
@@ -18,16 +19,14 @@
 
 struct entry {
     struct kl_cached content; /* the part that lookups return; must be the first field */
-    struct entry *newer, *older;
-    char *key;
+    struct kl_lru_link lru;   /* its size is that of the key and the plan */
     size_t key_len;
-    size_t bytes; /* memory used by the key and the plan */
+    char key[];
 };
 struct kl_plan_cache {
     struct kl_map by_key;
     struct kl_fingerprint_cache *fingerprints;
-    struct entry *newest, *oldest;
-    size_t max, bytes, max_bytes;
+    struct kl_lru lru;
     uint64_t version;
     struct kl_cat *cat;            /* reference to the catalog snapshot of `version`; NULL before the first statement */
     _Atomic uint64_t hits, misses; /* written only by the owning thread */
@@ -37,37 +36,22 @@ struct kl_plan_cache *kl_plan_cache_new(size_t max_plans) {
     struct kl_plan_cache *c = kl_xcalloc(1, sizeof(*c));
     kl_map_init(&c->by_key);
     c->fingerprints = kl_fingerprint_cache_new();
-    c->max = max_plans;
-    c->max_bytes = KL_MAX(max_plans * ENTRY_BYTES, MIN_BYTES);
+    kl_lru_init(&c->lru, max_plans, KL_MAX(max_plans * ENTRY_BYTES, MIN_BYTES));
     return c;
 }
 
-static void unlink_entry(struct kl_plan_cache *c, struct entry *e) {
-    *(e->newer ? &e->newer->older : &c->newest) = e->older;
-    *(e->older ? &e->older->newer : &c->oldest) = e->newer;
-    e->newer = e->older = NULL;
-}
-
-static void link_newest(struct kl_plan_cache *c, struct entry *e) {
-    e->older = c->newest;
-    *(c->newest ? &c->newest->newer : &c->oldest) = e;
-    c->newest = e;
-}
-
 static void evict(struct kl_plan_cache *c, struct entry *e) {
-    unlink_entry(c, e);
+    kl_lru_remove(&c->lru, &e->lru);
     kl_map_del(&c->by_key, kl_slice(e->key, e->key_len));
-    c->bytes -= e->bytes;
     kl_plan_unref(e->content.plan);
     free((void *)e->content.inferred);
-    free(e->key);
     free(e);
 }
 
 void kl_plan_cache_free(struct kl_plan_cache *c) {
     if (c) {
-        while (c->oldest) {
-            evict(c, c->oldest);
+        KL_LRU_EACH (struct entry, e, &c->lru) {
+            evict(c, e);
         }
         kl_cat_release(c->cat);
         kl_fingerprint_cache_free(c->fingerprints);
@@ -153,10 +137,9 @@ void kl_sql__cache_sync(struct kl_plan_cache *c, const struct kl_cat *cat) {
     }
     bool few = list_changed(c->cat, cat, changed, &n);
     c->version = kl_cat_version(cat);
-    for (struct entry *e = c->oldest, *next; e; e = next) {
+    KL_LRU_EACH (struct entry, e, &c->lru) {
         struct kl_plan *old = e->content.plan;
         bool stays = few && may_survive_change(old);
-        next = e->newer;
         for (size_t i = 0; stays && i < n; i++) {
             stays = !affects(changed[i], e);
         }
@@ -180,9 +163,8 @@ const struct kl_cached *kl_sql__cache_get(struct kl_plan_cache *c, uint64_t cata
     }
     struct entry *e = kl_map_get(&c->by_key, key);
     kl_count(e ? &c->hits : &c->misses, 1);
-    if (e && e != c->newest) {
-        unlink_entry(c, e);
-        link_newest(c, e);
+    if (e) {
+        kl_lru_touch(&c->lru, &e->lru);
     }
     return e ? &e->content : NULL;
 }
@@ -212,20 +194,18 @@ void kl_plan_cache_adopt(struct kl_plan_cache *c, const struct kl_bound *b) {
 /* Adds an empty entry whose content will use `content_bytes`. Returns NULL if it is not to be cached. */
 static struct entry *add(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key, size_t content_bytes) {
     size_t bytes = key.len + content_bytes;
-    if (c->max == 0 || bytes > c->max_bytes / 4 || catalog_version != c->version || kl_map_get(&c->by_key, key)) {
+    if (c->lru.max_count == 0 || bytes > c->lru.max_bytes / 4 || catalog_version != c->version ||
+        kl_map_get(&c->by_key, key)) {
         return NULL;
     }
-    while (c->by_key.count >= c->max || c->bytes + bytes > c->max_bytes) {
-        evict(c, c->oldest);
+    while (kl_lru_is_full(&c->lru, bytes)) {
+        evict(c, KL_LRU_OLDEST(struct entry, &c->lru));
     }
-    struct entry *e = kl_xcalloc(1, sizeof(*e));
-    e->bytes = bytes;
-    c->bytes += bytes;
-    e->key = kl_xmalloc(key.len + 1);
+    struct entry *e = kl_xcalloc(1, sizeof(*e) + key.len);
     e->key_len = key.len;
     memcpy(e->key, key.ptr, key.len);
     kl_map_put(&c->by_key, key, e);
-    link_newest(c, e);
+    kl_lru_add(&c->lru, &e->lru, bytes);
     return e;
 }
 

@@ -1,67 +1,47 @@
 /* A per-thread cache of compiled patterns, with least-recently-used eviction. */
 #include "sql/regex/regex.h"
 
+#include "base/lru.h"
+
 #include <pthread.h>
 #include <stdlib.h>
 
-#define CACHE_SLOTS 16
+#define CACHED_PATTERNS 16
 #define CACHE_BYTES (2u << 20) /* limit on the cache size, not counting the most recently compiled pattern */
 
 struct cached_pattern {
-    char *text;
-    size_t len;
-    uint64_t used;
-    unsigned flags;
+    struct kl_lru_link lru;
     struct kl_regex *re;
-};
-struct pattern_cache {
-    struct cached_pattern slots[CACHE_SLOTS];
-    uint64_t clock;
+    unsigned flags;
+    size_t len;
+    char text[];
 };
 
 static pthread_key_t cache_key;
 
-static void drop_pattern(struct cached_pattern *k) {
-    if (k->text) {
-        kl_regex_free(k->re);
-        free(k->text);
-        k->text = NULL;
-    }
+static void drop_pattern(struct kl_lru *cache, struct cached_pattern *k) {
+    kl_lru_remove(cache, &k->lru);
+    kl_regex_free(k->re);
+    free(k);
 }
 
 static void drop_patterns(void *p) {
-    struct pattern_cache *cache = p;
-    for (size_t i = 0; i < CACHE_SLOTS; i++) {
-        drop_pattern(&cache->slots[i]);
+    struct kl_lru *cache = p;
+    KL_LRU_EACH (struct cached_pattern, k, cache) {
+        drop_pattern(cache, k);
     }
     free(cache);
 }
 
-/* Evicts the least recently used patterns until the cache is within CACHE_BYTES. Called before a new pattern is
- * added. */
-static void evict_to_limit(struct pattern_cache *cache) {
-    for (;;) {
-        struct cached_pattern *oldest = NULL;
-        size_t bytes = 0;
-        for (struct cached_pattern *k = cache->slots; k < cache->slots + CACHE_SLOTS; k++) {
-            bytes += k->text ? k->len + kl_regex_memory(k->re) : 0;
-            oldest = k->text && (!oldest || k->used < oldest->used) ? k : oldest;
-        }
-        if (bytes <= CACHE_BYTES) {
-            return;
-        }
-        drop_pattern(oldest);
-    }
-}
-
 static void create_key(void) { KL_MUST(pthread_key_create(&cache_key, drop_patterns) == 0); }
 
-static struct pattern_cache *thread_cache(void) {
+static struct kl_lru *thread_cache(void) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     pthread_once(&once, create_key);
-    struct pattern_cache *cache = pthread_getspecific(cache_key);
+    struct kl_lru *cache = pthread_getspecific(cache_key);
     if (!cache) {
-        cache = kl_xcalloc(1, sizeof(*cache));
+        cache = kl_xmalloc(sizeof(*cache));
+        kl_lru_init(cache, CACHED_PATTERNS, CACHE_BYTES);
         KL_MUST(pthread_setspecific(cache_key, cache) == 0);
     }
     return cache;
@@ -69,32 +49,27 @@ static struct pattern_cache *thread_cache(void) {
 
 enum kl_rc kl_regex_get(
     struct kl_steps *budget, struct kl_slice pattern, unsigned flags, struct kl_regex **ret, struct kl_err *err) {
-    struct pattern_cache *cache = thread_cache();
-    struct cached_pattern *victim = &cache->slots[0];
-    for (size_t i = 0; i < CACHE_SLOTS; i++) {
-        struct cached_pattern *k = &cache->slots[i];
-        if (k->text && k->flags == flags && kl_slice_eq(kl_slice(k->text, k->len), pattern)) {
-            k->used = ++cache->clock;
+    struct kl_lru *cache = thread_cache();
+    KL_LRU_EACH_RECENT (struct cached_pattern, k, cache) {
+        if (k->flags == flags && kl_slice_eq(kl_slice(k->text, k->len), pattern)) {
+            kl_lru_touch(cache, &k->lru);
             *ret = k->re;
             return KL_OK;
         }
-        if (!k->text ? victim->text != NULL : victim->text && k->used < victim->used) {
-            victim = k;
-        }
     }
-    struct kl_regex *re;
-    evict_to_limit(cache);
-    KL_TRY(kl_regex_new(pattern, flags, budget, &re, err));
-    drop_pattern(victim);
-    victim->text = kl_xmalloc(pattern.len + 1);
-    if (pattern.len) {
-        memcpy(victim->text, pattern.ptr, pattern.len);
+
+    /* The sizes are measured here, because a pattern grows when it is matched. */
+    KL_LRU_EACH (struct cached_pattern, k, cache) {
+        kl_lru_resize(cache, &k->lru, k->len + kl_regex_memory(k->re));
     }
-    victim->len = pattern.len;
-    victim->flags = flags;
-    victim->re = re;
-    victim->used = ++cache->clock;
-    *ret = victim->re;
+    while (kl_lru_is_full(cache, 0)) {
+        drop_pattern(cache, KL_LRU_OLDEST(struct cached_pattern, cache));
+    }
+    KL_TRY(kl_regex_new(pattern, flags, budget, ret, err));
+    struct cached_pattern *k = kl_xmalloc(sizeof(*k) + pattern.len);
+    *k = (struct cached_pattern){.re = *ret, .flags = flags, .len = pattern.len};
+    memcpy(k->text, pattern.len > 0 ? pattern.ptr : "", pattern.len);
+    kl_lru_add(cache, &k->lru, 0);
     return KL_OK;
 }
 

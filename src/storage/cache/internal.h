@@ -3,6 +3,7 @@
 #ifndef KL_STORAGE_CACHE_INTERNAL_H
 #define KL_STORAGE_CACHE_INTERNAL_H
 
+#include "base/lru.h"
 #include "storage/cache/column_cache.h"
 #include "storage/cache/separate_rows.h"
 
@@ -50,10 +51,10 @@ struct kl__cached_partition {
     int64_t loaded;
     _Atomic bool ready;
     /* protected by the cache's lock */
-    struct kl__cached_partition *next;          /* next partition in the hash bucket */
-    struct kl__cached_partition *older, *newer; /* neighbors in the LRU list */
-    /* links in cache->unswept; unswept_from is NULL if the partition is not in that list */
-    struct kl__cached_partition *next_unswept, **unswept_from;
+    struct kl__cached_partition *next; /* next partition in the hash bucket */
+    struct kl_lru_link lru;
+    LIST_ENTRY(kl__cached_partition) in_unswept;
+    bool is_unswept; /* the partition is in cache->unswept */
     int64_t used_ns;
     size_t bytes, expected_bytes;
     bool dropped; /* the partition was removed from the cache and no longer receives changes */
@@ -90,8 +91,9 @@ struct kl__partition_cache {
     pthread_mutex_t lock;
     _Atomic size_t count, bytes; /* number of partitions and their total size; written under the lock */
     /* protected by the lock */
-    struct kl__cached_partition *buckets[KL__CACHE_BUCKETS], *oldest, *newest;
-    struct kl__cached_partition *unswept;  /* the partitions that may have dead separate rows */
+    struct kl__cached_partition *buckets[KL__CACHE_BUCKETS];
+    struct kl_lru lru; /* has only the order, because `count` and `bytes` are read without the lock */
+    LIST_HEAD(, kl__cached_partition) unswept; /* the partitions that may have dead separate rows */
     size_t owner_bytes[KL__CACHE_BUCKETS]; /* bytes used per owner, indexed by the hash of a user or a shared table */
     size_t commits[2]; /* number of commits in progress, indexed by the value that `epoch` had when they began */
     unsigned epoch;

@@ -51,26 +51,10 @@ static struct kl__cached_partition *find_partition(
     return p;
 }
 
-static void lru_unlink(struct kl__partition_cache *r, struct kl__cached_partition *p) {
-    *(p->older != NULL ? &p->older->newer : &r->oldest) = p->newer;
-    *(p->newer != NULL ? &p->newer->older : &r->newest) = p->older;
-}
-
-static void lru_append(struct kl__partition_cache *r, struct kl__cached_partition *p, int64_t now_ns) {
-    p->used_ns = now_ns;
-    p->older = r->newest;
-    p->newer = NULL;
-    *(r->newest != NULL ? &r->newest->newer : &r->oldest) = p;
-    r->newest = p;
-}
-
 static void unswept_unlink(struct kl__cached_partition *p) {
-    if (p->unswept_from != NULL) {
-        *p->unswept_from = p->next_unswept;
-        if (p->next_unswept != NULL) {
-            p->next_unswept->unswept_from = p->unswept_from;
-        }
-        p->unswept_from = NULL;
+    if (p->is_unswept) {
+        LIST_REMOVE(p, in_unswept);
+        p->is_unswept = false;
     }
 }
 
@@ -82,7 +66,7 @@ static void remove_partition(
         at = &(*at)->next;
     }
     *at = p->next;
-    lru_unlink(r, p);
+    kl_lru_remove(&r->lru, &p->lru);
     unswept_unlink(p);
     r->count--;
     r->bytes -= p->bytes;
@@ -107,7 +91,7 @@ static void unlock_cache(struct kl__partition_cache *r, struct kl__cached_partit
 static struct kl__cached_partition *choose_victim(
     struct kl__partition_cache *r, const struct kl__cached_partition *p, size_t wanted, int64_t now_ns) {
     struct kl__cached_partition *victim = NULL;
-    for (struct kl__cached_partition *v = r->oldest; v != NULL; v = v->newer) {
+    KL_LRU_EACH (struct kl__cached_partition, v, &r->lru) {
         if (v == p || !v->ready) {
             continue;
         }
@@ -173,13 +157,9 @@ void kl__cached_partition_refund(struct kl__cached_partition *p, size_t bytes) {
 void kl__cached_partition_request_sweep(struct kl__cached_partition *p) {
     struct kl__partition_cache *r = p->cache;
     pthread_mutex_lock(&r->lock);
-    if (!p->dropped && p->unswept_from == NULL) {
-        p->next_unswept = r->unswept;
-        if (r->unswept != NULL) {
-            r->unswept->unswept_from = &p->next_unswept;
-        }
-        p->unswept_from = &r->unswept;
-        r->unswept = p;
+    if (!p->dropped && !p->is_unswept) {
+        LIST_INSERT_HEAD(&r->unswept, p, in_unswept);
+        p->is_unswept = true;
     }
     pthread_mutex_unlock(&r->lock);
 }
@@ -188,11 +168,11 @@ void kl__partition_cache_sweep(struct kl__partition_cache *r, struct kl_kv *stor
     struct kl__cached_partition **due = NULL;
     size_t n = 0, cap = 0;
     pthread_mutex_lock(&r->lock);
-    while (r->unswept != NULL) {
+    for (struct kl__cached_partition *p; (p = LIST_FIRST(&r->unswept)) != NULL;) {
         KL_GROW(due, cap, n + 1);
-        due[n++] = r->unswept;
-        r->unswept->refs++;
-        unswept_unlink(r->unswept);
+        due[n++] = p;
+        p->refs++;
+        unswept_unlink(p);
     }
     pthread_mutex_unlock(&r->lock);
 
@@ -235,7 +215,8 @@ struct kl__cached_partition *kl__cached_partition_insert(
         p->refs++;
         p->next = r->buckets[bucket_of(p->hash)];
         r->buckets[bucket_of(p->hash)] = p;
-        lru_append(r, p, kl_clock_mono_ns());
+        p->used_ns = kl_clock_mono_ns();
+        kl_lru_add(&r->lru, &p->lru, 0);
         r->count++;
     }
     unlock_cache(r, evicted);
@@ -261,11 +242,14 @@ void kl__cached_partition_drop(struct kl__cached_partition *p) {
 void kl__partition_cache_drop(struct kl__partition_cache *r, uint32_t table, const struct kl_slice *user) {
     struct kl__cached_partition *evicted = NULL;
     pthread_mutex_lock(&r->lock);
-    struct kl__cached_partition *p = user != NULL ? find_partition(r, table, *user) : r->oldest;
-    for (struct kl__cached_partition *next; p != NULL; p = next) {
-        next = user != NULL ? NULL : p->newer;
-        if (p->table == table) {
-            remove_partition(r, p, &evicted);
+    struct kl__cached_partition *found = user != NULL ? find_partition(r, table, *user) : NULL;
+    if (found != NULL) {
+        remove_partition(r, found, &evicted);
+    } else if (user == NULL) {
+        KL_LRU_EACH (struct kl__cached_partition, p, &r->lru) {
+            if (p->table == table) {
+                remove_partition(r, p, &evicted);
+            }
         }
     }
     unlock_cache(r, evicted);
@@ -274,8 +258,7 @@ void kl__partition_cache_drop(struct kl__partition_cache *r, uint32_t table, con
 void kl__partition_cache_drop_shard(struct kl__partition_cache *r, uint16_t shard, unsigned user_shards) {
     struct kl__cached_partition *evicted = NULL;
     pthread_mutex_lock(&r->lock);
-    for (struct kl__cached_partition *p = r->oldest, *next; p != NULL; p = next) {
-        next = p->newer;
+    KL_LRU_EACH (struct kl__cached_partition, p, &r->lru) {
         if (p->user.len > 0 && kl_shard_of_user(p->user, user_shards) == shard) {
             remove_partition(r, p, &evicted);
         }
@@ -306,8 +289,8 @@ struct kl__cached_partition *kl__cached_partition_find(
     struct kl__cached_partition *p = find_partition(r, t->id, t->type == KL_TABLE_USER ? user : KL_SLICE_NONE);
     if (p != NULL && p->ready && p->version <= t->version) {
         p->refs++;
-        lru_unlink(r, p);
-        lru_append(r, p, now_ns);
+        p->used_ns = now_ns;
+        kl_lru_touch(&r->lru, &p->lru);
     } else {
         p = NULL;
     }
@@ -354,6 +337,7 @@ void kl__partition_cache_reset_misses(struct kl__partition_cache *r, uint32_t id
 struct kl__partition_cache *kl__partition_cache_new(size_t max_bytes) {
     struct kl__partition_cache *r = kl_xcalloc(1, sizeof(*r));
     r->max_bytes = max_bytes;
+    kl_lru_init(&r->lru, SIZE_MAX, SIZE_MAX);
     pthread_mutex_init(&r->lock, NULL);
     pthread_cond_init(&r->commit_ended, NULL);
     return r;
@@ -365,8 +349,8 @@ void kl__partition_cache_free(struct kl__partition_cache *r) {
     }
     struct kl__cached_partition *evicted = NULL;
     pthread_mutex_lock(&r->lock);
-    while (r->oldest != NULL) {
-        remove_partition(r, r->oldest, &evicted);
+    KL_LRU_EACH (struct kl__cached_partition, p, &r->lru) {
+        remove_partition(r, p, &evicted);
     }
     unlock_cache(r, evicted);
     pthread_cond_destroy(&r->commit_ended);

@@ -12,6 +12,7 @@
  * exceeds the whole budget is disabled until the next restart.
  *
  * The lock order is vectors.lock, then a part's lock. */
+#include "base/lru.h"
 #include "os/pacing.h"
 #include "storage/index/vector_internal.h"
 #include "storage/scan/load_cache.h"
@@ -52,8 +53,7 @@ struct kl__vector_part {
     _Atomic bool dropped; /* this entry was removed from the registry of graphs; written under vectors.lock */
     /* protected by vectors.lock */
     bool busy, too_large;
-    size_t bytes;
-    uint64_t used_at;
+    struct kl_lru_link lru;
     /* used only by the task that adds rows to the graph */
     struct kl_fair_task fair_task;
     struct kl_engine *engine;
@@ -67,8 +67,7 @@ struct kl__vector_part {
 struct kl__vectors {
     pthread_mutex_t lock;
     struct kl_map parts; /* one kl__vector_part for each indexed partition, keyed by index id and user */
-    size_t bytes, max_bytes;
-    uint64_t clock;
+    struct kl_lru lru;
     struct kl_map expiries; /* index id -> time (kl_clock_mono_ms) at which kl__vector_expire last dropped its graphs */
 };
 
@@ -116,6 +115,8 @@ static struct kl__vector_part *insert_part(
     pthread_rwlock_init(&p->lock, &attr);
     pthread_rwlockattr_destroy(&attr);
     kl_map_put(&e->indexes.vectors->parts, key_of(ix->id, scope->user, &key), p);
+    kl_lru_add(&e->indexes.vectors->lru, &p->lru, 0);
+    kl_lru_demote(&e->indexes.vectors->lru, &p->lru); /* a graph that no search has used is evicted first */
     kl_buf_deinit(&key);
     return p;
 }
@@ -126,40 +127,29 @@ static void drop_part(struct kl__vectors *x, struct kl__vector_part *p) {
     struct kl_buf key = {0};
     kl_map_del(&x->parts, key_of(p->index, p->scope.user, &key));
     kl_buf_deinit(&key);
-    x->bytes -= p->bytes;
-    p->bytes = 0;
+    kl_lru_remove(&x->lru, &p->lru);
     p->dropped = true;
     unref(p);
 }
 
 /* ---- memory ---- */
 
-static struct kl__vector_part *oldest_part(struct kl__vectors *x) {
-    struct kl__vector_part *found = NULL;
-    struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&x->parts, &it));) {
-        struct kl__vector_part *p = en->value;
-        found = p->bytes > 0 && !p->busy && (found == NULL || p->used_at < found->used_at) ? p : found;
-    }
-    return found;
-}
-
 /* Updates the memory usage of a partition's graphs, and evicts the least recently used graphs to stay within the
  * budget. Returns false if this partition alone exceeds the budget. */
 static bool account_memory(struct kl__vectors *x, struct kl__vector_part *p) {
     size_t bytes = kl__graph_bytes(p->current.graph) + kl__graph_bytes(p->next.graph);
-    bool fits = bytes <= x->max_bytes;
+    bool fits = bytes <= x->lru.max_bytes;
     pthread_mutex_lock(&x->lock);
     if (!p->dropped) {
-        x->bytes += bytes - p->bytes;
-        p->bytes = bytes;
+        kl_lru_resize(&x->lru, &p->lru, bytes);
     }
-    while (x->bytes > x->max_bytes && fits) {
-        struct kl__vector_part *old = oldest_part(x);
-        if (old == NULL) {
+    KL_LRU_EACH (struct kl__vector_part, old, &x->lru) {
+        if (!fits || x->lru.bytes <= x->lru.max_bytes) {
             break;
         }
-        drop_part(x, old);
+        if (old->lru.bytes > 0 && !old->busy) {
+            drop_part(x, old);
+        }
     }
     pthread_mutex_unlock(&x->lock);
     return fits;
@@ -375,8 +365,7 @@ static void end_task(struct kl__vector_part *p, enum kl_rc rc) {
     p->busy = false;
     p->too_large = too_large;
     if (too_large && !p->dropped) {
-        x->bytes -= p->bytes;
-        p->bytes = 0;
+        kl_lru_resize(&x->lru, &p->lru, 0);
     } else if (rc != KL_E_END && !p->dropped) {
         drop_part(x, p);
     }
@@ -429,7 +418,7 @@ enum kl_rc kl__vector_build(struct kl_engine *e, struct kl_table *t, const struc
     const struct kl__partition_at at = {.table = t, .scope = scope};
     uint64_t rows = 0;
     enum kl_rc rc =
-        e->indexes.vectors->max_bytes > 0 ? kl__count_partition(e, &at, MIN_ROWS, until, &rows, err) : KL_OK;
+        e->indexes.vectors->lru.max_bytes > 0 ? kl__count_partition(e, &at, MIN_ROWS, until, &rows, err) : KL_OK;
     struct kl__vector_part *p = rc == KL_OK && rows == MIN_ROWS ? begin_task(e, t, ix, scope) : NULL;
     if (p != NULL) {
         rc = extend(p, until != NULL && until->deadline_ns != 0 ? until->deadline_ns - DEADLINE_MARGIN_NS : INT64_MAX,
@@ -512,7 +501,7 @@ static enum kl_rc scrub_claimed(struct kl__vector_part *p, const struct kl__vect
 
     /* The next search builds the graph of an idle user, who may never return. */
     if (p->current.graph == NULL &&
-        (t->type == KL_TABLE_USER || p->too_large || p->engine->indexes.vectors->max_bytes == 0)) {
+        (t->type == KL_TABLE_USER || p->too_large || p->engine->indexes.vectors->lru.max_bytes == 0)) {
         return KL_E_NOT_FOUND;
     }
     enum kl_rc rc = rebuild(p, &scrub->until, err);
@@ -611,7 +600,7 @@ struct kl__vector_part *kl__vector_acquire(const struct kl__partition *partition
     struct kl__vector_part *p = find_part(x, index, partition->scope.user);
     if (p != NULL) {
         p->refs++;
-        p->used_at = ++x->clock;
+        kl_lru_touch(&x->lru, &p->lru);
     }
     pthread_mutex_unlock(&x->lock);
     if (p == NULL) {
@@ -630,7 +619,7 @@ bool kl__vector_has_graph(struct kl_engine *e, const struct kl_table *t, uint32_
     pthread_mutex_lock(&e->indexes.vectors->lock);
     const struct kl__vector_part *p =
         find_part(e->indexes.vectors, index, t->type == KL_TABLE_USER ? user : KL_SLICE_NONE);
-    bool has_graph = p != NULL && p->bytes > 0;
+    bool has_graph = p != NULL && p->lru.bytes > 0;
     pthread_mutex_unlock(&e->indexes.vectors->lock);
     return has_graph;
 }
@@ -665,7 +654,7 @@ void kl__vector_report_tail(
     bool rebuild = p != NULL && needs_rebuild(p);
     pthread_mutex_unlock(&e->indexes.vectors->lock);
     if (rebuild || rows >= (p != NULL ? TAIL_ROWS : MIN_ROWS)) {
-        struct kl__vector_part *extended = e->indexes.vectors->max_bytes > 0 ? begin_task(e, t, ix, &scope) : NULL;
+        struct kl__vector_part *extended = e->indexes.vectors->lru.max_bytes > 0 ? begin_task(e, t, ix, &scope) : NULL;
         if (extended != NULL) {
             post_slice(extended);
         }
@@ -676,14 +665,14 @@ void kl__vector_report_tail(
 
 size_t kl__vectors_bytes(struct kl__vectors *x) {
     pthread_mutex_lock(&x->lock);
-    size_t bytes = x->bytes;
+    size_t bytes = x->lru.bytes;
     pthread_mutex_unlock(&x->lock);
     return bytes;
 }
 
 struct kl__vectors *kl__vectors_new(size_t max_bytes) {
     struct kl__vectors *x = kl_xcalloc(1, sizeof(*x));
-    x->max_bytes = max_bytes;
+    kl_lru_init(&x->lru, SIZE_MAX, max_bytes);
     pthread_mutex_init(&x->lock, NULL);
     kl_map_init(&x->parts);
     return x;
@@ -691,18 +680,10 @@ struct kl__vectors *kl__vectors_new(size_t max_bytes) {
 
 /* Removes all graphs of a user from the registry, or all graphs of the index if `user` is NULL. */
 static void drop_where(struct kl__vectors *x, uint32_t index, const struct kl_slice *user) {
-    bool again = true;
     pthread_mutex_lock(&x->lock);
-    while (again) { /* restart the iteration after each removal, because it must not see the map change */
-        struct kl_map_entry *en;
-        struct kl__vector_part *found = NULL;
-        for (size_t it = 0; found == NULL && (en = kl_map_next(&x->parts, &it));) {
-            struct kl__vector_part *p = en->value;
-            found = (user != NULL ? kl_slice_eq(p->scope.user, *user) : p->index == index) ? p : NULL;
-        }
-        again = found != NULL;
-        if (again) {
-            drop_part(x, found);
+    KL_LRU_EACH (struct kl__vector_part, p, &x->lru) {
+        if (user != NULL ? kl_slice_eq(p->scope.user, *user) : p->index == index) {
+            drop_part(x, p);
         }
     }
     pthread_mutex_unlock(&x->lock);
@@ -738,13 +719,10 @@ void kl__vector_erase(struct kl_engine *e, struct kl_slice user) {
 
 void kl__vector_release_shard(struct kl_engine *e, uint16_t shard, bool was_owner) {
     struct kl__vectors *x = e->indexes.vectors;
-    const struct kl_map_entry *en;
     pthread_mutex_lock(&x->lock);
-    for (size_t it = 0; (en = kl_map_next(&x->parts, &it)) != NULL;) {
-        struct kl__vector_part *p = en->value;
+    KL_LRU_EACH (struct kl__vector_part, p, &x->lru) {
         if (p->scope.shard == shard) {
             drop_part(x, p);
-            it = 0;
         }
     }
     pthread_mutex_unlock(&x->lock);
@@ -754,9 +732,8 @@ void kl__vectors_free(struct kl__vectors *x) {
     if (x == NULL) {
         return;
     }
-    struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&x->parts, &it));) {
-        unref(en->value);
+    KL_LRU_EACH (struct kl__vector_part, p, &x->lru) {
+        unref(p);
     }
     kl_map_deinit(&x->parts);
     kl_map_deinit(&x->expiries);
