@@ -279,6 +279,16 @@ for (const hours of [1, 24]) {
   });
 }
 
+test('a write of version 0.2.0 counts as attempted if version 0.1.0 claimed it over a day ago', async (t) => {
+  const net = await setUp(t);
+  const text = readFileSync(join(import.meta.dirname, 'lib/stored_by_0_2_0.json'), 'utf8')
+    .replaceAll('kalamdb URL', `kalamdb ${server.url}`)
+    .replaceAll('\\"unsentState', '\\"claimedUntil\\":1,$&');
+  const page = await open(t, { disk: new Map(JSON.parse(text).disk) }, { auth: Auth.basic('ann', PASSWORD) });
+  await page.write('new');
+  assert.deepEqual([net.sent, page.refused().at(-1)], [['new'], 'unsent OUTCOME_UNKNOWN']);
+});
+
 // ---- storage ----
 
 for (const fault of ['fail', 'hang', 'commit late'] as const) {

@@ -13,9 +13,6 @@
 // If a write is unreadable or removed, another tab may have made an attempt that this tab cannot read. The earliest time
 // of such an attempt then counts as the first one.
 //
-// Version 0.1.0 reads only the attempt in the write's record, and its tabs cannot be detected. `toRecord` therefore
-// sets one in advance. A write that version 0.1.0 has stored lacks it, and waits while it is unreadable.
-//
 // A tab claims a stored write for a few seconds. That only avoids redundant requests, so any doubtful claim is ignored.
 import { MAX_LATE_MS } from './attempt.js';
 import type { Database } from './database.js';
@@ -141,9 +138,6 @@ export function createClaims(outbox: Outbox, database: Database): Claims {
     }
     if (is === 'first' && hasExpired(write.delivery, date)) {
       return { is: 'wait' }; // only the storage can show that the write was never attempted
-    }
-    if (database.isShared && !known.isGuarded) {
-      return { is: 'wait' }; // a tab of version 0.1.0 would not learn of the attempt
     }
     await database.writeAttempt(write.key, write.delivery).catch((error) => {
       if (is === 'first') {

@@ -224,7 +224,7 @@ function attachQueue(
     if (!tokens.isSameUser(user, await uid())) {
       throw userChanged();
     }
-    return { ...write, epoch: outbox.epoch, ...(database.isShared && { isGuarded: true }) };
+    return { ...write, epoch: outbox.epoch };
   }
 
   /** Returns the waiting write that `write` repeats, if any. Throws like `prepare` if a different one has its key. */

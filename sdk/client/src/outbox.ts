@@ -165,7 +165,7 @@ export function createOutbox(
   let hasLoaded = false;
   let last: Promise<unknown> = Promise.resolve();
   let willResume = false;
-  let lastAccount: Owner | undefined; // may differ from `lastUser`, because version 0.1.0 does not update it
+  let lastAccount: Owner | undefined; // may differ from `lastUser`, because the two are stored separately
   const channel = database.isShared && typeof BroadcastChannel === 'function' ? new BroadcastChannel(name) : undefined;
   unref(channel);
   const isWaiting = (write?: Stored) => isPending(write) && isSameOwner(tokens, write!, outbox);

@@ -5,8 +5,8 @@
 //        \-------------/           unless it is repeatable, also if its key has expired
 //       the attempt has not run
 //
-// Tabs of all released versions share these records, so their fields never change. Only this file names the fields of
-// an attempt.
+// Every version reads the records of all earlier ones, and shares its own with tabs of version 0.2.0 and later, so their
+// fields never change. Only this file names the fields of an attempt.
 import { KalamError } from './errors.js';
 import type { SqlRequest } from './messages.js';
 import type { RecordKey, Records } from './storage.js';
@@ -31,7 +31,7 @@ export interface QueuedWrite {
 export type Delivery = { is: 'unsent' } | Attempt | { is: 'refused'; error: KalamError };
 
 export type Attempt =
-  /** The times of the first attempt. That of the server is absent if it was unknown, or the tab had version 0.1.0. */
+  /** The times of the first attempt. That of the server is absent if it was unknown, or version 0.1.0 made it. */
   | { is: 'attempted'; deviceMs: number; serverMs?: number }
   /** The write may have been attempted at an unknown time, or has ended without a record of that. */
   | { is: 'unrepeatable' };
@@ -50,8 +50,6 @@ export interface Stored<D extends Delivery = Delivery> extends QueuedWrite {
   claimedUntil?: number;
   /** The server's time in the last response before the write was made, if its tab had received one. */
   notBefore?: number;
-  /** True if version 0.1.0 never sees the write without an attempt; see `toRecord`. That version's writes lack it. */
-  isGuarded?: boolean;
 }
 
 /** Returns true for a write of any user that has been neither committed nor rejected. */
@@ -75,7 +73,10 @@ export interface AttemptRecord {
   serverSentAt?: number;
 }
 
-/** If `unsentState` equals the record's `stateOf`, then `sentAt` is not a real attempt. */
+/**
+ * Versions 0.2.0 and 0.3.0 stored an unsent write with a placeholder in `sentAt`, and its claim and keys in
+ * `unsentState`. If those no longer match, version 0.1.0 may have sent the write, so `sentAt` counts as an attempt.
+ */
 export type WriteRecord = Omit<Stored, 'delivery'> & AttemptRecord & { error?: KalamError; unsentState?: string };
 
 /** A time at which every version considers a key expired. */
@@ -93,17 +94,11 @@ export function fromAttemptRecord({ sentAt, serverSentAt }: AttemptRecord): Atte
   return sentAt ? { is: 'attempted', deviceMs: sentAt, serverMs: serverSentAt } : undefined;
 }
 
-/** Returns a string that changes whenever a tab of version 0.1.0 claims or rewrites a waiting write. */
-const stateOf = ({ claimedUntil, row }: Omit<Stored, 'delivery'>) => JSON.stringify([claimedUntil, row?.keys]);
-
-/**
- * Converts a write for the storage and for other tabs. Version 0.1.0 ignores the attempts that are recorded beside the
- * session, so it is shown an attempt at the write's creation, and stops sending the write 23 hours after that.
- */
+/** Converts a write for the storage and for other tabs. */
 export function toRecord({ delivery, ...write }: Stored): WriteRecord {
   switch (delivery.is) {
     case 'unsent':
-      return write.isGuarded ? { ...write, sentAt: +write.createdAt, unsentState: stateOf(write) } : write;
+      return write;
     case 'refused':
       return { ...write, error: delivery.error };
     default:
@@ -111,9 +106,10 @@ export function toRecord({ delivery, ...write }: Stored): WriteRecord {
   }
 }
 
-/** Reverses `toRecord`. A write counts as attempted if a tab of version 0.1.0 may have sent it without a record. */
+/** Reverses `toRecord`. */
 export function fromRecord({ sentAt, serverSentAt, unsentState, error, ...write }: WriteRecord): Stored {
-  const attempt = unsentState === stateOf(write) ? undefined : fromAttemptRecord({ sentAt, serverSentAt });
+  const isPlaceholder = unsentState === JSON.stringify([write.claimedUntil, write.row?.keys]);
+  const attempt = isPlaceholder ? undefined : fromAttemptRecord({ sentAt, serverSentAt });
   const delivery: Delivery = error ? { is: 'refused', error } : (attempt ?? { is: 'unsent' });
   return { ...write, delivery, createdAt: new Date(write.createdAt) }; // the storage may hold the date as a string
 }
