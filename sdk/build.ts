@@ -4,8 +4,8 @@
 //
 // The package.json of each source directory lists the entry points, and its `exports` are rewritten to the compiled
 // files. Modules are neither bundled nor minified, so that entry points share their modules and stack traces stay
-// readable; the application's bundler minifies them. ES modules go to esm/ and CommonJS to cjs/, each with its type
-// declarations.
+// readable; the application's bundler minifies them. The ES modules and their type declarations go to esm/. CommonJS
+// programs load the same files through Node's require(esm).
 import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -50,18 +50,10 @@ const mapValues = <T, U>(object: Record<string, T>, change: (value: T) => U): Re
   Object.fromEntries(Object.entries(object).map(([key, value]) => [key, change(value)]));
 
 /** Returns the published path of a source file, such as `./esm/index.js` for `./src/index.ts`. */
-const compiled = (source: string, format: string, ending = 'js') =>
-  source.replace(/^\.\/src\/(.*)\.\w+$/, `./${format}/$1.${ending}`);
+const compiled = (source: string, ending = 'js') => source.replace(/^\.\/src\/(.*)\.\w+$/, `./esm/$1.${ending}`);
 
 function publish({ exports, bin, browser, ...rest }: Manifest): object {
-  const condition = (source: string, format: string) => ({
-    types: compiled(source, format, 'd.ts'),
-    default: compiled(source, format),
-  });
-  const entries = mapValues(exports, (source) => ({
-    import: condition(source, 'esm'),
-    require: condition(source, 'cjs'),
-  }));
+  const entries = mapValues(exports, (source) => ({ types: compiled(source, 'd.ts'), default: compiled(source) }));
   const main = exports['.']!;
   const ownPeers = Object.keys(rest.peerDependencies ?? {}).filter((name) => name.startsWith('@kalamdb/'));
   const optional = Object.fromEntries(ownPeers.map((name) => [name, { optional: true }]));
@@ -70,47 +62,43 @@ function publish({ exports, bin, browser, ...rest }: Manifest): object {
     private: true, // prevents `npm publish`, because these names on the public registry belong to another project
     // npm would install a missing required peer from that registry.
     ...(ownPeers.length > 0 && { peerDependenciesMeta: { ...rest.peerDependenciesMeta, ...optional } }),
-    main: compiled(main, 'cjs'),
-    module: compiled(main, 'esm'),
-    types: compiled(main, 'cjs', 'd.ts'), // fallback for tools that do not support the `exports` field of package.json
+    main: compiled(main),
+    types: compiled(main, 'd.ts'), // fallback for tools that do not support the `exports` field of package.json
     exports: { ...entries, './package.json': './package.json' },
-    ...(bin && { bin: mapValues(bin, (source) => compiled(source, 'esm')) }),
+    ...(bin && { bin: mapValues(bin, (source) => compiled(source)) }),
     ...(browser && {
       browser: Object.fromEntries(
-        Object.entries(browser).flatMap(([source, instead]) =>
-          ['esm', 'cjs'].map((format) => [compiled(source, format), instead && compiled(instead, format)]),
-        ),
+        Object.entries(browser).map(([source, instead]) => [compiled(source), instead && compiled(instead)]),
       ),
     }),
   };
 }
 
-async function compileFormat(dir: string, to: string, format: 'esm' | 'cjs'): Promise<void> {
+async function compileModules(dir: string, to: string): Promise<void> {
   const source = join(root, 'sdk', dir, 'src');
   const files = readdirSync(source, { recursive: true, encoding: 'utf8' }).filter((file) => /\.tsx?$/.test(file));
   await compile({
     entryPoints: files.map((file) => join(source, file)),
     outbase: source,
-    outdir: join(to, format),
-    format,
+    outdir: to,
+    format: 'esm',
     target: 'es2022',
-    platform: 'node', // makes esbuild annotate CommonJS exports, so that ES modules can import them by name
+    platform: 'neutral', // leaves process.env.NODE_ENV to the application's bundler
     jsx: 'automatic',
     logLevel: 'warning',
-    supported: { 'dynamic-import': format === 'esm' }, // in CommonJS, import() becomes a deferred `require`
+    supported: { 'top-level-await': false }, // require() cannot load a module that has it
   });
 }
 
 /**
  * Writes modules that re-export a package's entry points, so that its types and classes are identical under both names.
  */
-function writeReexports({ name, exports }: Manifest, to: string, format: 'esm' | 'cjs'): void {
+function writeReexports({ name, exports }: Manifest, to: string): void {
   mkdirSync(to, { recursive: true });
   for (const [entry, source] of Object.entries(exports)) {
-    const from = `'${name}${entry.slice(1)}'`;
-    const module = `export * from ${from};\n`;
+    const module = `export * from '${name}${entry.slice(1)}';\n`;
     const file = join(to, source.replace('./src/', '').replace('.ts', ''));
-    writeFileSync(`${file}.js`, format === 'esm' ? module : `module.exports = require(${from});\n`);
+    writeFileSync(`${file}.js`, module);
     writeFileSync(`${file}.d.ts`, module);
   }
 }
@@ -160,17 +148,15 @@ export async function buildPackages(out: string, { types = true, dirs = sources(
     const manifest = readManifest(dir);
     for (const name of [manifest.name, secondNames[manifest.name]].filter((n) => n !== undefined)) {
       const path = join(out, name.replace('@kalamdb/', ''));
-      for (const format of ['esm', 'cjs'] as const) {
-        if (name !== manifest.name) {
-          writeReexports(manifest, join(path, format), format);
-          continue;
-        }
-        await compileFormat(dir, path, format);
+      const modules = join(path, 'esm');
+      if (name === manifest.name) {
+        await compileModules(dir, modules);
         if (types) {
-          cpSync(join(declarations, dir, 'src'), join(path, format), { recursive: true });
+          cpSync(join(declarations, dir, 'src'), modules, { recursive: true });
         }
+      } else {
+        writeReexports(manifest, modules);
       }
-      writeJson(join(path, 'cjs/package.json'), { type: 'commonjs' });
       const other = { browser: undefined, peerDependencies: { [manifest.name]: manifest.version } };
       writeJson(join(path, 'package.json'), publish({ ...manifest, ...(name !== manifest.name && other), name }));
       cpSync(join(root, 'LICENSE'), join(path, 'LICENSE'));

@@ -18,9 +18,9 @@ before(async () => {
 
 function fileOf(entry: string, { name, path }: Package): string {
   const { exports } = JSON.parse(readFileSync(join(path, 'package.json'), 'utf8')) as {
-    exports: Record<string, { import: { default: string } }>;
+    exports: Record<string, { default: string }>;
   };
-  return join(path, exports[`.${entry.slice(name.length)}`]!.import.default);
+  return join(path, exports[`.${entry.slice(name.length)}`]!.default);
 }
 
 for (const [entry, limit] of Object.entries(limits)) {

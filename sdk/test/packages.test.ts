@@ -63,16 +63,13 @@ after(() => server.stop());
 // tests/clients/slow/copilotkit.test.ts checks the entry point whose peers the repository does not install.
 const entries = () => packages.flatMap((p) => p.entries).filter((name) => name !== '@kalamdb/ai/copilotkit');
 
-test('each entry point has the same exports with import and with require', async () => {
-  const names = entries();
-  const keysOf = async (type: string, load: string) => {
-    const code = `for (const name of ${JSON.stringify(names)}) console.log(name + ': ' +
-      Object.keys(${load}(name)).filter((n) => n !== 'default' && n !== 'module.exports').sort())`;
-    return (await run(process.execPath, [`--input-type=${type}`, '-e', code], { cwd: project })).stdout;
-  };
-  const esm = await keysOf('module', 'await import');
-  assert.equal(esm.match(/: \w/g)?.length, names.length, esm);
-  assert.equal(await keysOf('commonjs', 'require'), esm);
+test('require returns the same module as import for each entry point', async () => {
+  const code = `for (const name of ${JSON.stringify(entries())}) {
+    const required = require(name);
+    import(name).then((imported) => imported === required && Object.keys(required).length && console.log(name));
+  }`;
+  const { stdout, stderr } = await run(process.execPath, ['--input-type=commonjs', '-e', code], { cwd: project });
+  assert.deepEqual([stdout.trim().split('\n').sort(), stderr], [entries().sort(), '']);
 });
 
 test('a package that is installed without client.tgz does not fetch the client from a registry', async () => {
@@ -88,18 +85,15 @@ test('a package that is installed without client.tgz does not fetch the client f
 });
 
 test('kalam-link re-exports @kalamdb/client instead of copying it', async () => {
-  const code =
-    "for (const [a, b] of [await Promise.all([import('kalam-link'), import('@kalamdb/client')]), " +
-    "[require('kalam-link'), require('@kalamdb/client')]]) if (a.KalamError !== b.KalamError) throw 'a copy'";
-  const evaluate = `const require = (await import('node:module')).createRequire(process.cwd() + '/x.js'); ${code}`;
-  await run(process.execPath, ['--input-type=module', '-e', evaluate], { cwd: project });
+  const code = "if (require('kalam-link').KalamError !== require('@kalamdb/client').KalamError) throw 'a copy'";
+  await run(process.execPath, ['--input-type=commonjs', '-e', code], { cwd: project });
 });
 
 test('the type declarations compile in a strict project', { list: 'test-long' }, async () => {
   writeFileSync(join(project, 'use.mts'), program("import { Auth, createClient, KalamError } from '@kalamdb/client';"));
   writeFileSync(join(project, 'use.cts'), program("import { Auth, createClient, KalamError } from 'kalam-link';"));
   const all = entries().map((name, i) => `import * as m${i} from '${name}'; void m${i};\n`);
-  writeFileSync(join(project, 'all.mts'), all.join(''));
+  ['all.mts', 'all.cts'].forEach((file) => writeFileSync(join(project, file), all.join('')));
   const options = {
     strict: true,
     target: 'es2022',
@@ -110,8 +104,8 @@ test('the type declarations compile in a strict project', { list: 'test-long' },
   }; // Drizzle's declarations refer to packages that are not installed
   // The client's own declarations must also compile without skipLibCheck.
   for (const [files, skipLibCheck] of [
-    [['use.mts', 'use.cts', 'all.mts'], true],
-    [['use.mts'], false],
+    [['use.mts', 'use.cts', 'all.mts', 'all.cts'], true],
+    [['use.mts', 'use.cts'], false],
   ]) {
     const config = { compilerOptions: { ...options, skipLibCheck }, files };
     writeFileSync(join(project, 'tsconfig.json'), JSON.stringify(config));
