@@ -4,6 +4,7 @@
 #   Debian packages      scripts/packages.txt, and scripts/packages-LIST.txt for each LIST
 #   build/deps/bin       Node and npm, pinned by scripts/nodes; also GCC and CMake, if the machine's are too old
 #   build/deps/python    Python, if LIST includes "test" and python3 is older than the version in .python-version
+#   build/deps/python-oldest  the oldest Python that the SDK supports, if LIST includes "test" and the machine lacks it
 #   build/deps/duckdb    DuckDB's library and header, pinned by scripts/duckdb
 #   build/deps/usearch   the vector index library, compiled from the source that scripts/usearch pins
 #   build/deps/raft      libraft, a static library from the release that scripts/debian.sources names
@@ -86,20 +87,26 @@ install_node() {
     mark_done nodes scripts/nodes/package-lock.json
 }
 
-# Installs conda-forge's Python unless python3 is recent enough, which Debian's is not.
+# install_python COMMAND VERSION DIRECTORY: installs conda-forge's Python into build/deps/DIRECTORY, unless COMMAND has
+# at least that version, which Debian's python3 does not.
 install_python() {
-    local version
-    version=$(cat .python-version)
-    python3 -c "import sys; sys.exit(sys.version_info < (${version/./, }))" 2>/dev/null && return
+    "$1" -c "import sys; sys.exit(sys.version_info < (${2/./, }))" 2>/dev/null && return
     if ! command -v micromamba >/dev/null; then
-        echo "The tests need Python $version as python3. Install it, or install micromamba," >&2
+        echo "The tests need Python $2 as $1. Install it, or install micromamba," >&2
         echo "with which the setup downloads it into $deps." >&2
         exit 1
     fi
-    rm -rf "$deps/python"
-    retry micromamba create --quiet --yes --prefix "$PWD/$deps/python" --override-channels --channel conda-forge \
-        "python=$version"
-    ln -sf ../python/bin/python3 "$deps/bin/"
+    rm -rf "${deps:?}/$3"
+    retry micromamba create --quiet --yes --prefix "$PWD/$deps/$3" --override-channels --channel conda-forge "python=$2"
+    ln -sf "../$3/bin/$1" "$deps/bin/"
+}
+
+# Installs the project's Python, and the oldest one that the Python SDK supports.
+install_pythons() {
+    local oldest
+    oldest=$(cat tests/clients/pins/python-sdk-oldest/.python-version)
+    install_python python3 "$(cat .python-version)" python
+    install_python "python$oldest" "$oldest" python-oldest
 }
 
 install_duckdb() {
@@ -354,8 +361,8 @@ install_stop_words
 install_ui_packages
 case " $* " in *" test "*) install_root_packages npm ;; *) install_sdk_packages ;; esac
 install_letters
-case " $* " in *" test "*) install_python ;; esac
-case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web team-chat-web web-push ;; esac
+case " $* " in *" test "*) install_pythons ;; esac
+case " $* " in *" test "*) scripts/setup-clients.sh python-sdk{,-oldest} assistant-web team-chat-web web-push ;; esac
 case " $* " in *" test "*) install_postgresql ;; esac
 case " $* " in *" package "*) install_licenses ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac

@@ -59,6 +59,7 @@ files.set(
     `License-Expression: ${setting('license')}`,
     'License-File: LICENSE',
     'Classifier: Private :: Do Not Upload', // PyPI rejects the wheel, whose name there is not this project's
+    ...setting('classifiers').map((classifier) => `Classifier: ${classifier}`),
     `Requires-Python: ${setting('requires-python')}`,
     ...setting('dependencies').map((requirement) => `Requires-Dist: ${requirement}`),
     'Provides-Extra: langgraph',

@@ -13,7 +13,7 @@ import { eventually } from '../../tests/it/lib/random.js';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
 import { blocks } from './lib/documents.js';
-import { python, sources } from './lib/python.js';
+import { oldest, python, sources } from './lib/python.js';
 
 const pages = ['docs/reference/python.md', 'docs/guides/python.md'];
 const work = makeTempDir();
@@ -48,6 +48,15 @@ test('the pytest suite passes', async (t) => {
   await once(crasher, 'listening');
   const env = { ...(await prepare(server)), CRASH_URL: `http://127.0.0.1:${(crasher.address() as AddressInfo).port}` };
   t.diagnostic(await python(['-m', 'pytest', '-k', process.env.PYTEST_K ?? ''], env));
+});
+
+test('the unit tests pass with the oldest supported Python', async (t) => {
+  await using server = await Server.start();
+  const files = ['connection', 'mappings', 'rows'].map((name) => `tests/test_${name}.py`);
+  const output = await python(['-m', 'pytest', ...files], await prepare(server), oldest);
+  const [, version] = /requires-python = ">=(.*)"/.exec(readFileSync(join(sources, 'pyproject.toml'), 'utf8'))!;
+  assert.ok(output.includes(`Python ${version}.`), output);
+  t.diagnostic(output);
 });
 
 test('the client works with a sharded cluster', { list: 'qualify' }, async (t) => {

@@ -4,7 +4,7 @@ import asyncio
 import os
 import signal
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from ssl import SSLContext
 from typing import Any, Self, TypedDict, Unpack
@@ -82,7 +82,7 @@ class AsyncUser(AsyncSession):
         self.role: str = account["role"]
         self.email: str | None = account["email"]
 
-    async def update_user(self, *, data: Json) -> Json:
+    async def update_user(self, *, data: Mapping[str, Any]) -> Json:
         """Merges `data` into the user's metadata in auth.users, and returns all of it. None removes a key."""
         metadata: Json = (await self._login.post("/v1/api/auth/metadata", {"data": data}))["data"]
         return metadata
@@ -134,7 +134,12 @@ class AsyncKalam(AsyncSession):
         return AsyncUser(login, response.json()["user"])
 
     async def sign_up(
-        self, email: str, password: str | None = None, *, data: Json | None = None, placement: str | None = None
+        self,
+        email: str,
+        password: str | None = None,
+        *,
+        data: Mapping[str, Any] | None = None,
+        placement: str | None = None,
     ) -> AsyncUser | None:
         """Creates an account, and returns its user, or None if the address must be confirmed first.
 

@@ -26,7 +26,7 @@ from ._connection import CONNECT_SECONDS, ConnectError, Connection, Pool, Respon
 from ._errors import KalamError, from_response
 from ._loop import enter_loop, sleep, started_background_loop
 from ._tracing import current_traceparent
-from ._values import Json
+from ._values import Json, mapping_to_dict
 
 TokenProvider = Callable[[], str | Awaitable[str]]
 NETWORK_ERRORS = (aiohttp.ClientError, TimeoutError, ConnectionError)
@@ -171,7 +171,8 @@ def json_request(path: str, body: Json, *, repeatable: bool = False, key: str | 
     headers = {"Content-Type": "application/json"}
     if key:
         headers["Idempotency-Key"] = key
-    return Request("POST", path, msgspec.json.encode(body), headers, repeatable or bool(key))
+    content = msgspec.json.encode(body, enc_hook=mapping_to_dict)
+    return Request("POST", path, content, headers, repeatable or bool(key))
 
 
 class Servers:

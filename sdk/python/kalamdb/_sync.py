@@ -10,7 +10,7 @@ import functools
 import inspect
 import os
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Concatenate, Self, Unpack, cast
@@ -20,7 +20,7 @@ from ._loop import background_loop
 from ._session import AsyncSession
 from ._sql import AsyncBatch, AsyncQueries, AsyncTransaction, Attempt
 from ._streams import AsyncStreamWriter
-from ._values import Json, Row
+from ._values import Row
 from ._worker import AsyncJob, Message, WorkerOptions, reject_deferred, reject_generator
 
 
@@ -250,7 +250,12 @@ class Kalam(Session):
         return User(_wait(self._inner.authenticate(token)))
 
     def sign_up(
-        self, email: str, password: str | None = None, *, data: Json | None = None, placement: str | None = None
+        self,
+        email: str,
+        password: str | None = None,
+        *,
+        data: Mapping[str, Any] | None = None,
+        placement: str | None = None,
     ) -> User | None:
         user = _wait(self._inner.sign_up(email, password, data=data, placement=placement))
         return User(user) if user is not None else None

@@ -43,6 +43,29 @@ class FileRef:
     shard: int | None = None
 
 
+def mapping_to_dict(value: object) -> dict[Any, Any]:
+    """Converts a mapping for a JSON encoder, which knows only dict. Raises TypeError for any other value."""
+    if not isinstance(value, Mapping):
+        raise TypeError(f"cannot send a value of type {type(value).__name__}")
+    return dict(value)
+
+
+def dict_or_str(value: object) -> object:
+    """Converts a value that Pydantic cannot serialize."""
+    return dict(value) if isinstance(value, Mapping) else str(value)
+
+
+def _plain_containers(value: object) -> object:
+    """Works like `dataclasses.asdict`, which fails for a mapping that cannot be copied, such as MappingProxyType."""
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        return {field.name: _plain_containers(getattr(value, field.name)) for field in dataclasses.fields(value)}
+    if isinstance(value, Mapping):
+        return {key: _plain_containers(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return list(map(_plain_containers, value))
+    return value
+
+
 def _simplify(value: Any) -> object:
     """Converts one level of a value for which JSON has no type. Raises TypeError if there is no conversion."""
     if isinstance(value, datetime):
@@ -60,12 +83,12 @@ def _simplify(value: Any) -> object:
     if isinstance(value, FileRef):
         return json.dumps({name: field for name, field in vars(value).items() if field is not None})
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return dataclasses.asdict(value)
+        return _plain_containers(value)
     if hasattr(value, "model_dump"):  # Pydantic
         return value.model_dump(mode="json")
     if hasattr(value, "tolist"):  # NumPy
         return value.tolist()
-    raise TypeError(f"cannot send a value of type {type(value).__name__}")
+    return mapping_to_dict(value)
 
 
 # msgspec is not used for containers, because it silently writes NaN as null.

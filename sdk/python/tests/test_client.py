@@ -7,6 +7,7 @@ import os
 import pickle
 import subprocess
 import sys
+from collections import UserDict
 from typing import Any
 
 import pytest
@@ -306,9 +307,9 @@ async def test_a_retry_states_the_age_of_its_key_and_reports_an_unknown_outcome(
 def test_metadata_is_set_at_sign_up_and_merged_later() -> None:
     with Kalam() as db, Kalam(token="") as guest:
         db.execute("GRANT SELECT ON auth.users TO service_role")
-        user = guest.sign_up("ada@example.org", "analytical engine", data={"name": "Ada", "theme": "dark"})
+        user = guest.sign_up("ada@example.org", "analytical engine", data=UserDict(name="Ada", theme="dark"))
         assert user is not None and user.email == "ada@example.org"
-        assert user.update_user(data={"theme": None, "age": 36}) == {"name": "Ada", "age": 36}
+        assert user.update_user(data=UserDict(theme=None, age=36)) == {"name": "Ada", "age": 36}
 
 
 def test_a_sign_up_sends_its_placement() -> None:

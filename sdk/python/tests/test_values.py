@@ -2,9 +2,11 @@
 
 import dataclasses
 import os
+from collections import ChainMap, UserDict
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any, assert_type
 from uuid import UUID
 
@@ -13,8 +15,10 @@ import pydantic
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from pydantic_core import to_jsonable_python
 
 from kalamdb import File, FileRef, Job, Kalam, KalamError, Row
+from kalamdb._values import dict_or_str
 
 SCALE = int(os.environ.get("KL_IT_SCALE", "1"))
 examples = settings(
@@ -139,6 +143,7 @@ def test_other_parameters(admin: Kalam) -> None:
     assert admin.value("SELECT $1::VECTOR(2)", numpy.array([1, 0.5], numpy.float32)) == [1, 0.5]
     assert admin.value("SELECT $1 + $2", numpy.int64(1), numpy.float64(0.5)) == 1.5
     assert admin.value("SELECT $1::UUID = ANY($2)", UUID(int=1), [UUID(int=1)]) is True
+    assert admin.value("SELECT $1::JSON", MappingProxyType({"a": [MappingProxyType({"b": 1})]})) == {"a": [{"b": 1}]}
     noon = datetime(2026, 1, 1, 12, tzinfo=timezone(timedelta(hours=2)))
     assert admin.value("SELECT $1::TIMESTAMP", noon) == noon
     for invalid in (noon.replace(tzinfo=None), [float("nan")], object(), {1}):
@@ -146,6 +151,11 @@ def test_other_parameters(admin: Kalam) -> None:
             admin.value("SELECT $1", invalid)
     with pytest.raises(KalamError, match='column "late"'):
         admin.value("SELECT TIME '24:00:00' AS late")
+
+
+def test_pydantic_keeps_a_mapping_as_an_object() -> None:
+    value = MappingProxyType({"a": UserDict(b=ChainMap({"c": 1})), "d": int})
+    assert to_jsonable_python(value, fallback=dict_or_str) == {"a": {"b": {"c": 1}}, "d": "<class 'int'>"}
 
 
 def test_models(admin: Kalam) -> None:

@@ -7,13 +7,17 @@ import { PATIENCE_MS } from '../../../tests/it/lib/random.js';
 const root = resolve(import.meta.dirname, '../../..');
 export const sources = join(root, 'sdk/python');
 
-execFileSync(join(root, 'scripts/setup-clients.sh'), ['python-sdk']); // does nothing after `setup.sh test`
+// This does nothing after `setup.sh test`.
+execFileSync(join(root, 'scripts/setup-clients.sh'), ['python-sdk', 'python-sdk-oldest']);
 
-const interpreter = join(root, 'build/deps/clients/python-sdk/bin/python');
+const interpreterOf = (set: string) => join(root, 'build/deps/clients', set, 'bin/python');
+const interpreter = interpreterOf('python-sdk');
+/** The oldest Python that the SDK supports. It has only the SDK's required dependencies and pytest. */
+export const oldest = interpreterOf('python-sdk-oldest');
 
 /** Returns the standard output, or rejects with all output. By default, a client logs in as `backend`. */
-export async function python(args: string[], env: Record<string, string> = {}): Promise<string> {
-  const { stdout } = await promisify(execFile)(interpreter, args, {
+export async function python(args: string[], env: Record<string, string> = {}, program = interpreter): Promise<string> {
+  const { stdout } = await promisify(execFile)(program, args, {
     cwd: sources,
     env: {
       KL_IT_PATIENCE_MS: String(PATIENCE_MS),

@@ -8,6 +8,7 @@ from pydantic_core import to_jsonable_python
 
 from .._errors import KalamError
 from .._http import log
+from .._values import dict_or_str
 from ._input import MAY_HAVE_RUN
 from ._options import Context, Sql, Tool, ToolError
 from ._parts import Part, name_of, reason_of, to_json
@@ -83,7 +84,8 @@ async def run_tool(step: Step, index: int) -> None:
 
     async def invoke(work: Callable[..., Awaitable[object]], db: Sql = step.db) -> object:
         context = Context(db, step.user, step.conversation, f"{step.id}/{step.number}")
-        return to_jsonable_python(await _with_timeout(work(context, **arguments)), bytes_mode="base64", fallback=str)
+        output = await _with_timeout(work(context, **arguments))
+        return to_jsonable_python(output, bytes_mode="base64", fallback=dict_or_str)
 
     async def run(db: Sql) -> None:
         await store(_success(await invoke(tool.run, db)), "running", db)

@@ -117,7 +117,7 @@ class Runner:
         async with lease(thread, self._saver._times):
             names = {"user_id": thread.user, "thread_id": thread.id, LEASE_KEY: (thread.user, thread.id, thread.holder)}
             options = {
-                "config": {**(config or {}), "configurable": (config or {}).get("configurable", {}) | names},
+                "config": {**(config or {}), "configurable": {**(config or {}).get("configurable", {}), **names}},
                 "context": context,
                 "stream_mode": ["values", "messages"] if self._stream_from else ["values"],
                 "subgraphs": True,

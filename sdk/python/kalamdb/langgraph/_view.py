@@ -15,6 +15,7 @@ from langchain_core.messages import BaseMessage, ChatMessage
 from langgraph.graph.message import add_messages
 from pydantic_core import to_jsonable_python
 
+from .._values import dict_or_str
 from ._cache import CachedMessage, Entry, Head
 from ._edits import callers, edit_of, executed_calls
 from ._format import Messages, ranges
@@ -58,7 +59,7 @@ def to_json_text(value: object) -> JsonText:
             return None
         return readable(value) if isinstance(value, str) else value
 
-    plain = clean(to_jsonable_python(value, fallback=str, bytes_mode="base64"))
+    plain = clean(to_jsonable_python(value, fallback=dict_or_str, bytes_mode="base64"))
     return JsonText(json.dumps(plain, ensure_ascii=False, separators=(",", ":")))
 
 
