@@ -19,7 +19,6 @@ import type { DeviceStorage } from './storage.js';
 import { createConnection, type Connection } from './subscriptions.js';
 import { stopwatch } from './timers.js';
 import { toBody } from './uploads.js';
-import { rowRequest } from './writes.js';
 
 /**
  * The key of a client's low-level interface, `client[core]`. It is meant for other packages, and applications do not
@@ -199,7 +198,6 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     tokens,
     run,
     encode,
-    rowRequest,
     tableParts,
     reload: (id) => live.reload(id),
   });

@@ -38,3 +38,4 @@ export type * from './storage.js';
 export type { TransactionOptions } from './transaction.js';
 export type * from './watch.js';
 export type { NativeFile } from './uploads.js';
+export { rowRequest } from './writes.js'; // for `@kalamdb/e2e`

@@ -6,14 +6,13 @@ import type { AttachedQueue } from './offline.js';
 import type { SocketFactory } from './socket.js';
 import type { tableParts } from './statements.js';
 import type { Connection } from './subscriptions.js';
-import type { rowRequest, RowWrite } from './writes.js';
+import type { RowWrite } from './writes.js';
 
 export type { RowWrite };
 
 /** The parts of a client that encryption needs. `run` bypasses encryption and the offline queue. */
 export interface KeysHost extends Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run'>, Pick<Connection, 'reload'> {
   encode: typeof encode;
-  rowRequest: typeof rowRequest;
   tableParts: typeof tableParts;
 }
 

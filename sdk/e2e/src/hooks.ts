@@ -2,6 +2,7 @@
 // wrappers see plaintext. The network, IndexedDB and messages between tabs are below them, and see ciphertext.
 import {
   KalamError,
+  rowRequest,
   type KeyHooks,
   type KeysHost,
   type Row,
@@ -228,7 +229,7 @@ export function createHooks(
       const row = columns.withPrimaryKey(table, options.row!);
       unsealed.add(row);
       const values = columns.sealValues(table, row);
-      const sealed = { ...request, ...host.rowRequest({ ...row, values }, request.sql!.endsWith('RETURNING *')) };
+      const sealed = { ...request, ...rowRequest({ ...row, values }, request.sql!.endsWith('RETURNING *')) };
       return openResponse(sealed, await run(sealed, { ...options, row }));
     },
 
