@@ -93,7 +93,7 @@ client.sql(NOTE, [true]); // boolean
 
 client.transaction(MOVE, [[1], ['a']], { reason: 'move' });
 client.transaction(MOVE, [[1]]); // requires 2
-client.transaction(MOVE, [[1], [true]]); // boolean
+client.transaction(MOVE, [[1], [true]]); // Type 'true' is not assignable
 client.transaction([MOVE[1], MOVE[0]], [['a'], [1]]); // ${TRANSACTION}
 client.transaction([MOVE[0]], [[1]]); // ${TRANSACTION}
 client.transaction([NOTE], [[1]]); // ${TRANSACTION}

@@ -8,6 +8,7 @@ import type { Column, RowsResult, SqlResponse } from './messages.js';
 import { watchPending, type Pending, type PendingOptions, type PendingWatch } from './pending.js';
 import type { JsonValue } from './values/cell.js';
 import { plainValue } from './values/plain.js';
+import type { TemporalTimestamp } from './values/temporal.js';
 
 export type { Pending, PendingOptions, PendingSnapshot, PendingWatch } from './pending.js';
 
@@ -172,11 +173,14 @@ export interface Agents {
    */
   undo(changeId: string, options?: RequestOptions): Promise<Undone>;
   /**
-   * Undoes all changes that a token made after `since`, which is a `Date` or a string such as `'10 minutes ago'`. The
+   * Undoes all changes that a token made after `since`, which is a timestamp or a string such as `'10 minutes ago'`. The
    * default is the time up to which `keep` has marked the token's changes as reviewed. A change remains pending review
    * if none of its rows could be reverted.
    */
-  undoAll(which: { token: string; since?: Date | string }, options?: RequestOptions): Promise<Undone>;
+  undoAll(
+    which: { token: string; since?: Date | TemporalTimestamp | string },
+    options?: RequestOptions,
+  ): Promise<Undone>;
   /**
    * Marks changes as reviewed, so that they are no longer pending. They can still be undone. Pass an entry of
    * `pending()` to mark exactly the changes that the entry summarizes, or a token to mark all of that token's changes

@@ -13,6 +13,7 @@
 // SQL must have one of the types AllowedSql, AllowedSource, AllowedTransaction and Undeclarable.
 import type { AnyTables, SqlLike, SqlText, TableName } from './schema.js';
 import type { Target, Watch, Watched } from './store.js';
+import type { WithTemporal } from './values/temporal.js';
 
 declare global {
   /**
@@ -196,10 +197,10 @@ export type TableOf<Text extends string, Table extends string> = [Table] extends
 type NameTheTable = "pass the option { table: 'namespace.table' } as const, and no type argument";
 
 interface TableWrites<S, Name extends string, T, New> {
-  insert<Given>(row: AllowedValues<S, Name, 'INSERT', New, Given, ' RETURNING'>): Promise<Watched<T>>;
+  insert<Given>(row: AllowedValues<S, Name, 'INSERT', WithTemporal<New>, Given, ' RETURNING'>): Promise<Watched<T>>;
   update<Given>(
     target: Target,
-    changes: AllowedValues<S, Name, 'UPDATE', Partial<New>, Given, ' RETURNING'>,
+    changes: AllowedValues<S, Name, 'UPDATE', Partial<WithTemporal<New>>, Given, ' RETURNING'>,
   ): Promise<Watched<T> | undefined>;
   remove: Entry<S, Name, 'DELETE', ' RETURNING'> extends false
     ? NotAllowed<`ALLOW DELETE ON ${Name} RETURNING`>

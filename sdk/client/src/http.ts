@@ -8,6 +8,7 @@ import type { Servers } from './servers.js';
 import { stopwatch } from './timers.js';
 import type { NativeFile } from './uploads.js';
 import { PENDING, TO_PARAM } from './values/columns.js';
+import { formatTemporal, temporalClassOf } from './values/temporal.js';
 import type { RowWrite } from './writes.js';
 
 /** Options of every method that sends a request to the server. */
@@ -130,9 +131,9 @@ const isLongNumberList = (list: any): list is number[] =>
   list?.length > 32 && list.findIndex?.((n: unknown) => !Number.isFinite(n)) < 0;
 
 /**
- * Encodes a value as JSON for the server: a bigint becomes a string, and a typed array becomes an array of numbers.
- * Throws `INVALID_INPUT` for values that JSON.stringify would omit or turn into null, because that would silently clear
- * a column.
+ * Encodes a value as JSON for the server: a bigint or a Temporal value becomes a string, and a typed array becomes an
+ * array of numbers. Throws `INVALID_INPUT` for values that JSON.stringify would omit or turn into null, because that
+ * would silently clear a column.
  */
 export function encode(value: unknown): string {
   // A long list of numbers is written separately, because a call of the replacer for each element is slow.
@@ -152,6 +153,14 @@ export function encode(value: unknown): string {
     }
     if (Array.isArray(this) && TO_PARAM in Object(raw)) {
       return (raw as { [TO_PARAM](): unknown })[TO_PARAM](); // a parameter, or an element of one
+    }
+    const temporalClass = temporalClassOf(raw);
+    if (temporalClass) {
+      const iso = formatTemporal(raw);
+      if (!iso) {
+        throw new KalamError('INVALID_INPUT', `Temporal.${temporalClass} has no SQL type; use toPlainDate()`);
+      }
+      return iso;
     }
     const isNumber = typeof raw === 'number' || raw instanceof Date;
     if (typeof raw === 'function' || typeof raw === 'symbol' || (isNumber && !isFinite(+raw)) || isOpaque(part)) {

@@ -35,6 +35,7 @@ import {
 } from './values/cell.js';
 import { byColumn } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
+import type { WithTemporal } from './values/temporal.js';
 import { rowRequest, type RowWrite } from './writes.js';
 
 type Params = readonly unknown[];
@@ -110,14 +111,14 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
   /** Inserts one row. Properties that are undefined are omitted, so their columns get their defaults. */
   insert<Name extends TableName<S>, Given = S[Name]['new']>(
     table: Name,
-    row: AllowedValues<S, Name, 'INSERT', S[Name]['new'], Given>,
+    row: AllowedValues<S, Name, 'INSERT', WithTemporal<S[Name]['new']>, Given>,
     options?: RequestOptions,
   ): Promise<Reply>;
   /** Updates the row whose column `id` has this value. Rejects with a `TypeError` if `changes` is empty. */
   update<Name extends TableName<S>, Given = S[Name]['new']>(
     table: Name,
     id: unknown,
-    changes: AllowedValues<S, Name, 'UPDATE', Partial<S[Name]['new']>, Given>,
+    changes: AllowedValues<S, Name, 'UPDATE', Partial<WithTemporal<S[Name]['new']>>, Given>,
     options?: RequestOptions,
   ): Promise<Reply>;
   /** Deletes the row whose column `id` has this value. */

@@ -2,6 +2,7 @@
 //
 //     import type { Schema } from './kalam.js';
 //     const client = createClient<Schema>({ … });
+import type { WithTemporal } from './values/temporal.js';
 
 /**
  * Maps each table name to the type of its rows (`row`) and the type that an INSERT accepts (`new`). The key of a
@@ -17,7 +18,7 @@ export type TableName<S> = Exclude<keyof S, `${string}()`> & string;
 type WithoutParentheses<Key> = Key extends `${infer Name}()` ? Name : never;
 export type FunctionName<S> = string extends keyof S ? string : WithoutParentheses<keyof S>;
 export type FunctionArguments<S, Name extends string> =
-  S extends Record<`${Name}()`, { new: infer Arguments }> ? Arguments : object;
+  S extends Record<`${Name}()`, { new: infer Arguments }> ? WithTemporal<Arguments> : object;
 export type FunctionResult<S, Name extends string> =
   S extends Record<`${Name}()`, { row: { result: infer Result } }> ? Result : unknown;
 export type FunctionRows<S, Name extends string> =
@@ -55,14 +56,14 @@ export type RowOf<Text, Otherwise = Record<string, unknown>> = Text extends keyo
 export type QueryArguments<Text, Params, Options> = Text extends keyof KalamQueries
   ? KalamQueries[Text] extends { params: infer Known }
     ? [] extends Known
-      ? [params?: Readonly<Known>, options?: Options]
-      : [params: Readonly<Known>, options?: Options]
+      ? [params?: Readonly<WithTemporal<Known>>, options?: Options]
+      : [params: Readonly<WithTemporal<Known>>, options?: Options]
     : never
   : [params?: Params, options?: Options];
 
 type ParamsOf<Text> = Text extends keyof KalamQueries
   ? KalamQueries[Text] extends { params: infer Known }
-    ? Readonly<Known>
+    ? Readonly<WithTemporal<Known>>
     : never
   : readonly unknown[];
 

@@ -18,6 +18,7 @@ import { isPendingFile, rowOfPendingFile, toColumnValues, wrapper } from './valu
 import { PENDING } from './values/columns.js';
 import type { FileRef } from './values/file.js';
 import { plain, type PlainOptions } from './values/plain.js';
+import type { WithTemporal } from './values/temporal.js';
 import { toParam } from './values/convert.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
@@ -80,9 +81,9 @@ export interface Watch<T, New = Values<T>> {
    * it. If the server rejects the write, it is rolled back and the promise rejects with a `KalamError`. If an erasure
    * has removed the response of a retried insert, the row is stored, but the promise resolves to undefined.
    */
-  insert(row: New): Promise<Watched<T>>;
+  insert(row: WithTemporal<New>): Promise<Watched<T>>;
   /** Updates a row optimistically, like `insert`. Resolves to undefined if the row no longer exists. */
-  update(target: Target, changes: Partial<New>): Promise<Watched<T> | undefined>;
+  update(target: Target, changes: Partial<WithTemporal<New>>): Promise<Watched<T> | undefined>;
   /** Deletes a row optimistically, like `insert`. Resolves to the deleted row, or to undefined if there was none. */
   remove(target: Target): Promise<Watched<T> | undefined>;
 }

@@ -3,6 +3,9 @@ import { encode } from '../http.js';
 import type { Cell, DataType } from '../messages.js';
 import { isStoredFile, isUpload, sizeOfFile } from '../uploads.js';
 import { elementOf, isInfinite, toBigInt, toDate, toDay, toNumber, toTime } from './convert.js';
+import { formatTemporal, temporalClassOf } from './temporal.js';
+
+const DURATION = /^P(?:(\d+)Y)?(?:(\d+)M)?(?:(\d+)W)?(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(\.\d{1,6})?S)?)?$/;
 
 const ifMatches = (text: string, pattern: RegExp) => (pattern.test(text) ? text : undefined);
 
@@ -11,11 +14,35 @@ function toMicrosOfDay(value: unknown): number | undefined {
   return hours === undefined ? undefined : Math.round(((hours * 60 + minutes) * 60 + seconds) * 1e6);
 }
 
+/** Converts a duration from `formatTemporal` to the server's format, such as `1 year 2 mons 3 days 04:05:06.7`. */
+function toInterval(text: string): string | undefined {
+  const isNegative = text.includes('-');
+  const hasMixedSigns = isNegative && /[A-Z]\d/.test(text);
+  const match = DURATION.exec(text.replaceAll('-', ''));
+  if (!match || hasMixedSigns) {
+    return undefined;
+  }
+  const [years, months, weeks, days, hours, minutes, seconds] = match.slice(1, 8).map((digits) => Number(digits ?? 0));
+  const sign = isNegative ? '-' : '';
+  const counts = { year: years + Math.floor(months / 12), mon: months % 12, day: weeks * 7 + days };
+  const parts = Object.entries(counts)
+    .filter(([, count]) => count > 0)
+    .map(([unit, count]) => `${sign}${count} ${unit}${count === 1 && !isNegative ? '' : 's'}`);
+
+  const total = (hours * 60 + minutes) * 60 + seconds;
+  const fraction = (match[8] ?? '').replace(/\.?0*$/, '');
+  if (total > 0 || fraction) {
+    const clock = [total / 3600, (total / 60) % 60, total % 60].map((n) => String(Math.floor(n)).padStart(2, '0'));
+    parts.push(sign + clock.join(':') + fraction);
+  }
+  return parts.join(' ') || '00:00:00';
+}
+
 /** Returns the cell for a written value, or undefined if the value has a form that only the server can interpret. */
 export function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell | undefined {
-  const value = input instanceof Date ? input.toJSON() : input;
+  const value = input instanceof Date ? input.toJSON() : temporalClassOf(input) ? formatTemporal(input) : input;
   const element = elementOf(type);
-  if (value === null || type === 'Encrypted') {
+  if (value === null || value === undefined || type === 'Encrypted') {
     return value;
   }
   if (element) {
@@ -29,7 +56,8 @@ export function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): 
   switch (type) {
     case 'Timestamp':
     case 'DateTime': {
-      const [date, micros] = [toDate(value, type), /:\d\d\.\d{3}(\d{3})/.exec(String(value))?.[1] ?? 0];
+      const date = toDate(value, type);
+      const micros = /:\d\d\.\d{3}(\d{1,3})/.exec(String(value))?.[1]?.padEnd(3, '0') ?? 0;
       return isInfinite(value) ? value : date ? Number(date) * 1000 + Number(micros) : undefined;
     }
     case 'Date': {
@@ -38,6 +66,8 @@ export function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): 
     }
     case 'Time':
       return toMicrosOfDay(value);
+    case 'Interval':
+      return toInterval(String(value)) ?? value;
     case 'SmallInt':
     case 'Int':
     case 'Float':
