@@ -31,7 +31,7 @@ const ignore = () => undefined;
 
 /**
  * Replaces the network, and shortens the timers of the queue. `serverMs` shifts the time that the server reports. While
- * `fault` is `lose`, writes commit and their pages never receive a response.
+ * `fault` is `lose`, writes commit and their pages receive no response until the test ends.
  */
 async function setUp(t: TestContext, shortMs: Record<number, number> = { 5000: 300 }) {
   await ann.ok('DELETE FROM notes WHERE TRUE');
@@ -44,11 +44,13 @@ async function setUp(t: TestContext, shortMs: Record<number, number> = { 5000: 3
       net.nFailed++;
       throw new TypeError('Network request failed');
     }
+    // A request that still waited would be hedged through the network of a later test.
+    const ended = fault === 'lose' && new Promise((done) => t.after(done));
     const response = await fetch(url, init);
     if (new Headers(init?.headers).has('idempotency-key')) {
       const text = (init!.body as FormData).get?.('params') ?? init!.body;
       net.sent.push(/\["(\w+)"/.exec(String(text))?.[1] ?? '');
-      await (fault === 'lose' && never());
+      await ended;
     }
     const date = new Date(Date.parse(response.headers.get('date')!) + net.serverMs).toUTCString();
     return new Response(response.body, { status: response.status, headers: { date } });
@@ -105,7 +107,12 @@ async function open(
     ...more,
   });
   Object.assign(globalThis, { BroadcastChannel });
-  t.after(() => client.disconnect());
+  t.after(async () => {
+    // A remaining write would be sent through the network of a later test.
+    device.fault = '';
+    await Promise.allSettled(queue.waiting.map(queue.discard));
+    await client.disconnect();
+  });
   const write = (body: string, more?: object) => client.insert('notes', { body, ...more });
   const refused = () => queue.refused.map(({ row, error }) => `${row!.values.body} ${error.code}`);
   return Object.assign(device, { client, queue, write, refused });
@@ -160,7 +167,7 @@ for (const [deviceHours, serverHours, isRepeated] of [
     const net = await setUp(t);
     const first = await open(t);
     net.fault = 'lose';
-    void first.write('lost');
+    first.write('lost').catch(ignore);
     await eventually(() => assert.equal(net.sent.length, 1));
 
     moveClock(t, deviceHours * HOUR);
@@ -205,7 +212,7 @@ test('a cached response to the probe does not hide that a key has expired', asyn
       : fetch(url, init);
   const first = await open(t);
   net.fault = 'lose';
-  void first.write('lost');
+  first.write('lost').catch(ignore);
   await eventually(() => assert.equal(net.sent.length, 1));
 
   Object.assign(net, { fault: '', serverMs: 48 * HOUR, sent: [] });
@@ -218,7 +225,7 @@ test('the claim of a closed page does not last longer if the clock is set back',
   const net = await setUp(t);
   const first = await open(t);
   net.fault = 'lose';
-  void first.write('one');
+  first.write('one').catch(ignore);
   await eventually(() => assert.equal(net.sent.length, 1));
   moveClock(t, -HOUR);
   net.fault = '';
@@ -746,8 +753,8 @@ test('an unreadable file refuses its write, whose outcome is unknown after an at
   imitateNative(t, files, false);
   const first = await open(t);
   net.fault = 'lose';
-  void first.write('attempted', { photo });
-  void first.write('unsent', { photo });
+  first.write('attempted', { photo }).catch(ignore);
+  first.write('unsent', { photo }).catch(ignore);
   await eventually(() => assert.deepEqual([net.sent.length, first.queue.pending], [1, 2]));
 
   files.clear();
@@ -773,8 +780,8 @@ test('if a lookup is rejected after an attempt, the outcome is unknown', async (
   const first = await open(t);
   const file = new File(['meow'], 'cat.txt');
   net.fault = 'lose';
-  void first.write('attempted', { photo: file });
-  void first.write('unsent', { photo: file });
+  first.write('attempted', { photo: file }).catch(ignore);
+  first.write('unsent', { photo: file }).catch(ignore);
   await eventually(() => assert.deepEqual([net.sent.length, first.queue.pending], [1, 2]));
 
   await server.root().ok('ALTER TABLE notes RENAME COLUMN photo TO picture');
