@@ -2,6 +2,7 @@
 // clients are tested in tests/clients.
 import assert from 'node:assert/strict';
 import { postText, type Client, type HttpResponse, type Row } from './http.js';
+import { hasMovingShards } from './test.js';
 
 export const REVISION = '2026-07-28';
 
@@ -92,6 +93,10 @@ export class Agent {
   }
 
   async call(name: string, args: Row = {}, signal?: AbortSignal): Promise<Outcome> {
+    using stack = new DisposableStack();
+    if (hasMovingShards && name === 'watch' && args.since === undefined) {
+      stack.defer(await (await import('./moving.js')).pauseMoves()); // a move ends a watch that has no cursor
+    }
     const reply = await this.request('tools/call', { name, arguments: args }, signal);
     const body = await reply.text();
     const { result, error, message } = JSON.parse(body);
