@@ -137,7 +137,7 @@ static enum kl_rc read_value(struct kl_kv *s, struct kl_batch *b, struct kl_slic
     KL_TRY(kl_auth__get(s, b, key, &value, err));
 
     *ret = kl_arena_dup(arena, kl_buf_view(&value));
-    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_agent_token_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice id, struct kl_arena *arena,
@@ -220,7 +220,7 @@ static enum kl_rc build_claims(
     KL_TRY(kl_user_claims(&u, arena, &own, err));
     const char *json = kl_arena_printf(arena, "%.*s,\"token_id\":\"%s\"}", (int)own.len - 1, own.ptr, a->id);
     *ret = json != NULL ? kl_slice_str(json) : KL_SLICE_NONE;
-    return json != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return json != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_agent_verify(
@@ -228,9 +228,7 @@ enum kl_rc kl_agent_verify(
     struct kl_agent_token *token = KL_ARENA_NEW(arena, struct kl_agent_token);
     unsigned char hash[SHA256_DIGEST_LENGTH];
     struct kl_user user;
-    if (token == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(token != NULL, err);
     enum kl_rc rc = kl_agent_token_get(t->store, NULL, kl_agent_id_of(secret), arena, token, err);
     if (rc == KL_E_NOT_FOUND) {
         return fail_invalid(err);
@@ -324,7 +322,7 @@ enum kl_rc kl_agent_tokens_erase(struct kl_batch *b, struct kl_slice user, struc
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         kl_buf_slice(&ids, kl_slice_head(kl_slice_from(kl_iter_key(it), user.len + 3), KL_AGENT_ID_BYTES));
     }
-    enum kl_rc rc = kl_iter_end(it, ids.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK, err);
+    enum kl_rc rc = kl_iter_end(it, ids.failed ? kl_fail_memory(err) : KL_OK, err);
     for (size_t at = 0; rc == KL_OK && at + KL_AGENT_ID_BYTES <= ids.len; at += KL_AGENT_ID_BYTES) {
         remove_keys(b, user, kl_slice(ids.data + at, KL_AGENT_ID_BYTES));
     }

@@ -27,7 +27,7 @@ enum kl_rc kl_user_claims(const struct kl_user *u, struct kl_arena *arena, struc
     kl_buf_printf(&json, ",\"is_anonymous\":%s}", u->auth_type == KL_AUTH_ANONYMOUS ? "true" : "false");
     *ret = json.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&json));
     kl_buf_deinit(&json);
-    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* kl_user_claims copies this member from the account's record. A user's metadata is nested, and cannot replace it. */
@@ -89,7 +89,7 @@ enum kl_rc kl_claims_of_session(
     }
     kl_buf_putc(&json, '}');
     *ret = json.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&json));
-    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_claims *token, struct kl_arena *arena,
@@ -121,7 +121,7 @@ enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_clai
     kl_buf_putc(&json, '}');
     *ret = json.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&json));
     kl_buf_deinit(&json);
-    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Advances to the next claim, skipping those that differ in every token. Returns false at the end of the object. */

@@ -95,7 +95,7 @@ enum kl_rc kl_auth__get(
     KL_TRY(kl_kv_get(s, NULL, KL_CF_META, key, &pinned, err));
     kl_buf_slice(out, pinned.value);
     kl_pinned_release(&pinned);
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl_user_by_email(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,

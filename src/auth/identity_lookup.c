@@ -9,9 +9,7 @@ enum kl_rc kl_user_by_identity(struct kl_kv *s, struct kl_batch *b, struct kl_id
     struct kl_auth__key key;
     struct kl_user u;
     kl_auth__identity_encode(&element, identity);
-    if (element.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!element.failed, err);
 
     struct kl_err failure = {0};
     enum kl_rc rc = kl_auth__get(s, b, kl_auth__identity_key(kl_buf_view(&element), &key), &id, &failure);

@@ -147,7 +147,7 @@ static enum kl_rc read_record(struct kl_kv *s, struct kl_batch *b, struct kl_sli
     kl_auto_buf record = {0};
     KL_TRY(kl_auth__get(s, b, key, &record, err));
     *ret = kl_arena_dup(arena, kl_buf_view(&record));
-    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 static void put_record(struct kl_batch *b, const struct kl_auth__key *key, const struct kl_buf *record) {

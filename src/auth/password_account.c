@@ -56,9 +56,7 @@ static enum kl_rc store_data(struct kl_user *u, struct account_data d, struct kl
 
     const char *json =
         members.len > 0 ? kl_arena_printf(arena, "{%.*s}", KL_FMT(kl_slice_from(kl_buf_view(&members), 1))) : "";
-    if (json == NULL || members.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(json != NULL && !members.failed, err);
     u->auth_data = kl_slice_str(json);
     return KL_OK;
 }

@@ -149,7 +149,7 @@ static enum kl_rc decode_and_copy(
         *ret = u;
         return KL_OK;
     }
-    return kl_fail(err, KL_E_NOMEM, "request exceeds its memory budget");
+    return kl_fail_memory(err);
 }
 
 enum kl_rc kl_user_get(

@@ -55,7 +55,7 @@ static enum kl_rc get(
     KL_TRY(kl_kv_get(k->store, NULL, KL_CF_META, name, &record, err));
     kl_buf_slice(out, record.value);
     kl_pinned_release(&record);
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* Reads a root key or a page, whose absence must never be mistaken for an erasure. */
@@ -409,7 +409,7 @@ enum kl_rc kl_user_key_ids(
     KL_TRY(kl_kv_get(k->store, snap, KL_CF_META, name_of(OWNER, user, &name), &record, err));
     kl_buf_slice(out, record.value);
     kl_pinned_release(&record);
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl_user_keys_append(
@@ -661,7 +661,7 @@ enum kl_rc kl_key_page_export(struct kl_user_keys *k, uint64_t id, struct kl_sli
         root.id.page = id;
         kl_encrypt(&root, kl_buf_view(&page), out);
     }
-    return out->failed || current_keys.failed || other_keys.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed || current_keys.failed || other_keys.failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl_key_page_find_lost_user(

@@ -13,6 +13,7 @@
  * limit. `cur` and `end` are 16-byte aligned and point into `head`, or are NULL if there is no chunk. Under
  * AddressSanitizer, all unallocated memory is poisoned, so that a use after a rewind is detected. An arena has one
  * owner at a time. */
+#include "base/internal.h"
 #include "base/mem.h"
 
 #include <stdint.h>
@@ -95,6 +96,12 @@ static size_t budget_left(const struct kl_arena *a) {
     return limit > a->used ? limit - a->used : 0;
 }
 
+/* Records the cause of a failed allocation for kl_fail_memory, and returns NULL. */
+static void *refuse(enum kl_base__refusal cause) {
+    kl_base__last_refusal = cause;
+    return NULL;
+}
+
 /* Allocates memory and counts it against the arena's memory budget. Returns NULL if the budget is exceeded or malloc
  * fails. */
 static void *alloc_charged(struct kl_arena *a, size_t size) {
@@ -107,7 +114,7 @@ static void *alloc_charged(struct kl_arena *a, size_t size) {
     } else if (a->charge) {
         kl_charge_sub(a->charge, size);
     }
-    return p;
+    return p ? p : refuse(KL_BASE__NO_SYSTEM_MEMORY);
 }
 
 static void free_charged(struct kl_arena *a, void *p, size_t size) {
@@ -138,6 +145,7 @@ static bool add_chunk(struct kl_arena *a, size_t size) {
     size_t want = next_chunk_size(a);
     size_t left = budget_left(a) / STEP * STEP;
     if (left < sizeof(struct kl_arena_chunk) + size) {
+        refuse(KL_BASE__OVER_LIMIT);
         return false;
     }
     want = KL_MIN(KL_MAX(want, sizeof(struct kl_arena_chunk) + size), left);
@@ -157,7 +165,7 @@ static void *alloc_big(struct kl_arena *a, size_t size) {
     }
     size_t left = budget_left(a);
     if (left < sizeof(struct big_block) || size > left - sizeof(struct big_block)) {
-        return NULL;
+        return refuse(KL_BASE__OVER_LIMIT);
     }
     struct big_block *big = alloc_charged(a, sizeof *big + size);
     if (!big) {
@@ -222,7 +230,7 @@ void kl_arena_reset(struct kl_arena *a) {
 
 void *kl_arena_alloc(struct kl_arena *a, size_t size) {
     if (size > SIZE_MAX / 2) {
-        return NULL;
+        return refuse(KL_BASE__OVER_LIMIT);
     }
     size_t rounded = (KL_MAX(size, (size_t)1) + STEP - 1) / STEP * STEP;
     if (rounded > (size_t)(a->end - a->cur)) {
@@ -242,7 +250,7 @@ void *kl_arena_alloc(struct kl_arena *a, size_t size) {
 void *kl_arena_calloc(struct kl_arena *a, size_t count, size_t size) {
     size_t total;
     if (__builtin_mul_overflow(count, size, &total)) {
-        return NULL;
+        return refuse(KL_BASE__OVER_LIMIT);
     }
     void *p = kl_arena_alloc(a, total);
     if (p) {

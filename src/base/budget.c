@@ -18,6 +18,7 @@
 #include "base/budget_pressure.h"
 #include "base/budget_resize.h"
 #include "base/clock.h"
+#include "base/internal.h"
 #include "base/map.h"
 #include "base/mem.h"
 
@@ -177,6 +178,7 @@ static bool take(struct kl_charge *c, size_t bytes) {
         c->holder = h;
     } else {
         size_t after = held_by(user) + bytes;
+        kl_base__last_refusal = KL_BASE__OVER_LIMIT;
         b->refused++;
         c->refused = c->taken + bytes;
         c->by_others = after <= b->user_limit && after + headroom_for(b, after) <= b->limit;
@@ -442,13 +444,31 @@ size_t kl_charge_limit(const struct kl_charge *c) {
     return c != NULL && c->budget != NULL ? c->budget->user_limit : (size_t)256 << 20;
 }
 
+/* ---- the error of a failed allocation ---- */
+
+thread_local enum kl_base__refusal kl_base__last_refusal;
+
+static constexpr char TOO_LARGE_HINT[] = "Process fewer rows or smaller values at a time.";
+
+kl_failure kl_fail_memory(struct kl_err *err) {
+    if (kl_base__last_refusal == KL_BASE__NO_SYSTEM_MEMORY) {
+        kl_fail(err, KL_E_MEMORY_LOW, "the server has too little free memory; try again later");
+        kl_err_set_mark(err, KL_MARK_MEMORY);
+        return KL_E_MEMORY_LOW;
+    }
+    kl_fail(err, KL_E_TOO_LARGE, "operation exceeds its memory limit");
+    kl_err_hint(err, "%s", TOO_LARGE_HINT);
+    kl_err_set_mark(err, KL_MARK_MEMORY);
+    return KL_E_TOO_LARGE;
+}
+
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
     size_t user_limit = c->budget->user_limit;
     if (c->refused > user_limit) {
-        return kl_fail(err, KL_E_TOO_LARGE,
-            "request exceeds the per-user memory limit of %zu bytes (limits.user_memory_bytes); read or change "
-            "fewer rows at a time",
-            user_limit);
+        kl_fail(err, KL_E_TOO_LARGE,
+            "request exceeds the per-user memory limit of %zu bytes (limits.user_memory_bytes)", user_limit);
+        kl_err_hint(err, "%s", TOO_LARGE_HINT);
+        return KL_E_TOO_LARGE;
     }
     if (c->by_others) {
         kl_fail(err, KL_E_OVERLOADED,
@@ -462,6 +482,12 @@ enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
         "read their responses, or try again later",
         user_limit);
 }
+
+enum kl_rc kl_charge_prefer_error(const struct kl_charge *c, enum kl_rc rc, struct kl_err *err) {
+    return rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0 ? rc : kl_charge_error(c, err);
+}
+
+/* ---- pressure and metrics ---- */
 
 bool kl_budget_is_under_pressure(struct kl_budget *b) {
     pthread_mutex_lock(&b->lock);

@@ -62,6 +62,9 @@ bool kl_charge_is_evicted(struct kl_charge *c);
 /* Sets err after a rejected allocation. Returns KL_E_TOO_LARGE if the request alone exceeds the per-user limit, and
  * KL_E_OVERLOADED otherwise. */
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err);
+/* Returns rc, or the error of kl_charge_error if the work has failed and the budget has rejected an allocation of `c`,
+ * which may be NULL. A lack of memory can cause many different errors, but only that one explains what to do. */
+enum kl_rc kl_charge_prefer_error(const struct kl_charge *c, enum kl_rc rc, struct kl_err *err);
 
 struct kl_budget_stats {
     uint64_t bytes, max_bytes; /* bytes currently in use, and the total limit */

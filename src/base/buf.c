@@ -5,6 +5,7 @@
  * to `len`, so that the inline fast path of kl_buf_putc() also fails. A buffer has one owner at a time. */
 #include "base/buf.h"
 #include "base/buf_exact.h"
+#include "base/internal.h"
 #include "base/mem.h"
 
 #include <endian.h>
@@ -45,7 +46,8 @@ void kl_buf_clear(struct kl_buf *b) {
     }
 }
 
-static bool fail(struct kl_buf *b) {
+static bool fail(struct kl_buf *b, enum kl_base__refusal cause) {
+    kl_base__last_refusal = cause;
     b->failed = true;
     uncharge(b, b->cap - b->len);
     b->cap = b->len;
@@ -65,7 +67,7 @@ bool kl_buf_reserve_within(struct kl_buf *b, size_t extra, size_t max_cap) {
     }
     size_t limit = b->limit ? b->limit : DEFAULT_LIMIT;
     if (b->borrowed || b->len > limit || extra > limit - b->len) {
-        return fail(b);
+        return fail(b, KL_BASE__OVER_LIMIT);
     }
     size_t cap = KL_MAX(b->cap, FIRST_CAP);
     while (cap < b->len + extra) {
@@ -74,12 +76,12 @@ bool kl_buf_reserve_within(struct kl_buf *b, size_t extra, size_t max_cap) {
     cap = KL_MIN(cap, limit);
     cap = KL_MIN(cap, KL_MAX(max_cap, b->len + extra));
     if (b->charge && !kl_charge_add(b->charge, cap - b->cap)) {
-        return fail(b);
+        return fail(b, KL_BASE__OVER_LIMIT);
     }
     char *data = cap < SIZE_MAX ? realloc(b->data, cap + 1) : NULL;
     if (!data) {
         uncharge(b, cap - b->cap);
-        return fail(b);
+        return fail(b, KL_BASE__NO_SYSTEM_MEMORY);
     }
     b->data = data;
     b->cap = cap;
@@ -106,7 +108,7 @@ void kl_buf_vprintf(struct kl_buf *b, const char *fmt, va_list ap) {
     size_t space = b->cap - b->len;
     int n = vsnprintf(b->data ? b->data + b->len : NULL, b->data ? space + 1 : 0, fmt, ap);
     if (n < 0) {
-        fail(b);
+        fail(b, KL_BASE__OVER_LIMIT);
     } else if ((size_t)n <= space) {
         b->len += (size_t)n;
     } else if (kl_buf_reserve(b, (size_t)n)) {

@@ -143,10 +143,6 @@ kl_failure kl_fail_state_at(
     return rc;
 }
 
-kl_failure kl_fail_memory_limit(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
-}
-
 void kl_err_set_mark(struct kl_err *err, enum kl_err_mark mark) {
     if (err) {
         err->mark = mark;

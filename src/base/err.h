@@ -47,6 +47,7 @@ enum kl_err_mark {
     KL_MARK_PASSWORD_COMMON, /* a new password is in the list of common passwords */
     KL_MARK_NO_BUCKET,       /* the bucket of an object does not exist */
     KL_MARK_NO_UUID,         /* auth.uid() was called for an account whose id is not a UUID */
+    KL_MARK_MEMORY,          /* kl_fail_memory has set the error */
 };
 
 /* The optional fields of an error. They have the meanings and the tags of PostgreSQL's ErrorResponse. */
@@ -100,8 +101,9 @@ kl_failure kl_fail_state(struct kl_err *err, enum kl_rc rc, enum kl_sqlstate sta
 /* Works like kl_fail_at, and also sets the condition. */
 kl_failure kl_fail_state_at(
     struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, int position, const char *fmt, ...) KL_PRINTF(5, 6);
-/* Reports that a request's arena is exhausted. Returns KL_E_TOO_LARGE, because a retry would fail in the same way. */
-kl_failure kl_fail_memory_limit(struct kl_err *err);
+/* Reports the allocation that an arena or a buffer has just refused. Returns KL_E_MEMORY_LOW, which is retryable, if the
+ * system had no memory, and KL_E_TOO_LARGE otherwise. The owner of a charge refines that; see kl_charge_prefer_error. */
+kl_failure kl_fail_memory(struct kl_err *err);
 /* Sets the mark of err. Call it after kl_fail, which clears the mark. */
 void kl_err_set_mark(struct kl_err *err, enum kl_err_mark mark);
 /* Marks the error that was just set as a syntax error, and returns KL_E_INVALID_SQL. */
@@ -136,12 +138,25 @@ struct kl_slice kl_err_primary_message(const struct kl_err *err);
 /* Returns rc, or KL_OK if rc is KL_E_NOT_FOUND. Use it where a missing item is not an error. */
 static inline enum kl_rc kl_ignore_missing(enum kl_rc rc) { return rc == KL_E_NOT_FOUND ? KL_OK : rc; }
 
+/* Returns true for the codes that a failed allocation can have. Other limits share KL_E_TOO_LARGE. */
+static inline bool kl_rc_lacks_memory(enum kl_rc rc) {
+    return rc == KL_E_TOO_LARGE || rc == KL_E_MEMORY_LOW || rc == KL_E_NOMEM;
+}
+
 /* Evaluates expr, and returns its result code from the enclosing function unless it is KL_OK. */
 #define KL_TRY(expr)                                                                                                   \
     do {                                                                                                               \
         enum kl_rc kl_try_rc_ = (expr);                                                                                \
         if (kl_try_rc_ != KL_OK) {                                                                                     \
             return kl_try_rc_;                                                                                         \
+        }                                                                                                              \
+    } while (0)
+
+/* Returns the error of kl_fail_memory from the enclosing function unless an allocation has succeeded. */
+#define KL_TRY_ALLOC(has_succeeded, err)                                                                               \
+    do {                                                                                                               \
+        if (!(has_succeeded)) {                                                                                        \
+            return kl_fail_memory(err);                                                                                \
         }                                                                                                              \
     } while (0)
 

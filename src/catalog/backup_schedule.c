@@ -51,9 +51,7 @@ static enum kl_rc read_backups(
     /* upper bound on the number of retained backups in the record: each takes at least an i64 */
     size_t max_backups = (size_t)(r->end - r->ptr) / sizeof(int64_t);
     s->backups = KL_ARENA_ARRAY(arena, struct kl_scheduled_backup, max_backups + 1);
-    if (s->backups == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(s->backups != NULL, err);
     while (r->ptr != r->end && !r->failed) {
         struct kl_scheduled_backup *m = &s->backups[s->n_backups++];
         m->at_us = (int64_t)kl_read_le64(r);

@@ -239,9 +239,7 @@ enum kl_rc kl_default_keep_digits(
     kl_auto_buf text = {0};
     kl_val_to_text(&exact, &text);
     const struct kl_slice copy = kl_arena_dup(arena, kl_buf_view(&text));
-    if (copy.ptr == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(copy.ptr != NULL, err);
     def->kind = KL_DEFAULT_EXPR;
     def->value = kl_val_text(copy);
     return KL_OK;
@@ -253,7 +251,7 @@ enum kl_rc kl_catalog__default_fit(
         (struct kl_default){.kind = def->def.kind, .value = kl_val_null(def->type.id), .sequence = def->def.sequence};
     if (def->def.kind == KL_DEFAULT_EXPR || def->def.kind == KL_DEFAULT_NEXTVAL ||
         def->def.kind == KL_DEFAULT_GENERATED) {
-        return kl_val_dup(arena, &def->def.value, &ret->value) ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+        return kl_val_dup(arena, &def->def.value, &ret->value) ? KL_OK : kl_fail_memory(err);
     }
     if (def->def.kind != KL_DEFAULT_LITERAL) {
         return KL_OK;

@@ -101,9 +101,7 @@ static enum kl_rc normalize_templates(
         USER_ID | NAMESPACE | TABLE_NAME, USER_ID | NAMESPACE | TABLE_NAME | SHARD, user, err));
     kl_buf_u8(shared, 0);
     kl_buf_u8(user, 0);
-    if (shared->failed || user->failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!shared->failed && !user->failed, err);
     s->shared_template = shared->data;
     s->user_template = user->data;
     return KL_OK;
@@ -173,7 +171,7 @@ static enum kl_rc store(struct kl_catalog *c, const struct kl_storage *s, struct
     struct kl_catalog__storage *decoded;
     kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__storage_encode(&rec, s);
-    enum kl_rc rc = rec.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
+    enum kl_rc rc = rec.failed ? kl_fail_memory(err)
                                : kl_catalog__storage_decode(kl_slice_str(s->id), kl_buf_view(&rec), &decoded, err);
     if (rc == KL_OK) {
         kl_catalog__key(&key, KL_META_STORAGE, kl_slice_str(s->id));

@@ -274,9 +274,7 @@ static enum kl_rc read_header(struct kl_copy_survey *s, struct kl_copy_source *f
 static enum kl_rc find_blank_fields(struct kl_copy_survey *s, struct kl_copy_source *f, struct kl_copy_reader *r,
     size_t n_named, const struct kl_copy_columns *names, struct kl_err *err) {
     char *fields = kl_arena_calloc(s->arena, n_named + 2, 1);
-    if (fields == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(fields != NULL, err);
     for (size_t i = 0; i < n_named; i++) {
         fields[i] = i < names->n && names->all[i].name[0] == '\0' ? KL_COPY_FIELD_BLANK : KL_COPY_FIELD_COLUMN;
     }

@@ -345,5 +345,5 @@ enum kl_rc kl_copy__standardize(const struct kl_copy_layout *l, struct kl_type t
     if (out.len > 0 && !out.failed && !kl_slice_eq(kl_buf_view(&out), text)) {
         cell->text = kl_arena_dup(arena, kl_buf_view(&out));
     }
-    return cell->text.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return cell->text.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }

@@ -48,9 +48,7 @@ static enum kl_rc prepare(struct inspection *x, struct kl_slice start, struct kl
     KL_TRY(read_table(x, kl_json_member(request, KL_S("columns")), err));
     x->source.name =
         kl_arena_printf(&x->arena, "%.*s", KL_FMT(name.len > 0 && name.len <= NAME_BYTES ? name : KL_S("the file")));
-    if (x->source.name == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(x->source.name != NULL, err);
 
     const char *encoding = NULL;
     x->options.encoding = kl_copy_marked_encoding(start, x->options.encoding);

@@ -66,9 +66,7 @@ static enum kl_rc fail_value(const char *name, const char *expected, const char 
 static enum kl_rc add_rule(
     struct kl_copy_layout *l, const char *name, char *value, struct kl_arena *arena, struct kl_err *err) {
     struct kl_copy_rule *rule = KL_ARENA_NEW(arena, struct kl_copy_rule);
-    if (rule == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(rule != NULL, err);
     rule->name = value;
     bool is_form = strcmp(name, "form") == 0;
     if (strcmp(name, "skip-column") != 0) {
@@ -146,9 +144,7 @@ enum kl_rc kl_copy_layout_set(
     struct kl_copy_layout *l, struct kl_slice name, struct kl_slice value, struct kl_arena *arena, struct kl_err *err) {
     const char *option = kl_arena_printf(arena, "%.*s", KL_FMT(kl_utf8_cut(name, 60)));
     char *text = kl_arena_printf(arena, "%.*s", KL_FMT(value));
-    if (option == NULL || text == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(option != NULL && text != NULL, err);
     for (size_t i = 0; i < KL_LEN(flags); i++) {
         if (strcmp(option, flags[i].name) == 0) {
             *(bool *)((char *)l + flags[i].offset) = strcmp(text, "true") == 0;

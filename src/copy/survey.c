@@ -127,9 +127,7 @@ static enum kl_rc map_fields(
     char *fields = kl_arena_calloc(s->arena, n + 1, 1);
     bool *is_taken = KL_ARENA_ARRAY(s->arena, bool, s->columns.n + n + 1);
     f->targets = KL_ARENA_ARRAY(s->arena, size_t, n + 1);
-    if (fields == NULL || is_taken == NULL || f->targets == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(fields != NULL && is_taken != NULL && f->targets != NULL, err);
     for (size_t i = 0; i < n; i++) {
         fields[i] = f->layout.fields != NULL ? f->layout.fields[i] : KL_COPY_FIELD_COLUMN;
         n_listed += fields[i] == KL_COPY_FIELD_COLUMN;
@@ -432,9 +430,7 @@ enum kl_rc kl_copy_survey_finish(
         }
         struct kl_copy_rule *rule = KL_ARENA_NEW(s->arena, struct kl_copy_rule);
         const char *name = kl_arena_printf(s->arena, "%s", c->name);
-        if (rule == NULL || name == NULL) {
-            return kl_fail_memory_limit(err);
-        }
+        KL_TRY_ALLOC(rule != NULL && name != NULL, err);
         *rule = (struct kl_copy_rule){.next = f->layout.forms, .name = name, .form = s->evidence[at].form};
         f->layout.forms = rule;
     }

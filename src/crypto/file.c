@@ -47,9 +47,7 @@ static enum kl_rc read_raw(
 static enum kl_rc load_raw(
     const struct kl_crypto_reader *r, struct kl_crypto_range range, struct kl_buf *out, struct kl_err *err) {
     kl_buf_clear(out);
-    if (!kl_buf_reserve(out, range.length)) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(out, range.length), err);
     return read_raw(r, range, out->data, &out->len, err);
 }
 

@@ -206,7 +206,7 @@ enum kl_rc kl_master_key_wrap(
     } else {
         kl_encrypt(&m->current.key, secret, out);
     }
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl_master_key_unwrap(

@@ -26,9 +26,7 @@ static enum kl_rc fail_modified(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "the encrypted data was modified or truncated");
 }
 
-static enum kl_rc fail_full(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "the decrypted data exceeds its memory limit");
-}
+static enum kl_rc fail_full(struct kl_err *err) { return kl_fail_memory(err); }
 
 /* ---- keys and headers ---- */
 

@@ -269,7 +269,7 @@ void kl__ddl_to_pool(struct kl__ddl *d, void (*step)(struct kl__ddl *d)) {
 struct kl__ddl *kl__ddl_new(struct kl__run *r, struct kl__stmt *s) {
     struct kl__ddl *d = KL_ARENA_NEW(r->request->arena, struct kl__ddl);
     if (d == NULL) {
-        r->rc = kl_fail_memory_limit(r->err);
+        r->rc = kl_fail_memory(r->err);
         kl__run_resume(r);
         return NULL;
     }

@@ -362,7 +362,7 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
         p->check = e;
         p->check_row = check_condition;
         p->vals = KL_ARENA_ARRAY(p->ddl->run->request->arena, struct kl_val, p->table->n_cols + 1);
-        return p->vals != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+        return p->vals != NULL ? KL_OK : kl_fail_memory(err);
     } else {
         KL_TRY(kl__ddl_key_check_begin(p->ddl, &p->key, err));
         p->check_row = p->key.cat != NULL ? check_foreign_key : NULL;
@@ -563,7 +563,7 @@ void kl__ddl_alter_start(struct kl__ddl *d) {
     struct row_check *p = KL_ARENA_NEW(r->request->arena, struct row_check);
     kl_err_clear(r->err);
     if (p == NULL) {
-        kl__ddl_finish(d, kl_fail_memory_limit(r->err));
+        kl__ddl_finish(d, kl_fail_memory(r->err));
         return;
     }
     *p = (struct row_check){.ddl = d, .table = d->stmt->bound.plan->table, .alter = d->stmt->bound.plan->alter};

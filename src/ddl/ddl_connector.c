@@ -227,12 +227,12 @@ static enum kl_rc define_connector(
         ret->address = p->from.address.ptr;
         ret->topic = ret->position = ret->skip_position = "";
         ret->target = kl_arena_printf(arena, "%.*s.%.*s", KL_FMT(p->to.ns), KL_FMT(p->to.name));
-        return ret->target != NULL ? KL_OK : kl_fail_memory_limit(err);
+        return ret->target != NULL ? KL_OK : kl_fail_memory(err);
     }
     if (!ret->owns_topic) {
         ret->topic = kl_arena_printf(arena, "%.*s.%.*s", KL_FMT(p->from.ns), KL_FMT(p->from.name));
     }
-    return ret->topic != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return ret->topic != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* ---- ALTER ---- */
@@ -372,9 +372,7 @@ static enum kl_rc configure(struct kl__ddl *d, struct kl_err *err) {
     }
     struct kl_connector_change *change = KL_ARENA_NEW(arena, struct kl_connector_change);
     struct kl_connector_option *options = KL_ARENA_ARRAY(arena, struct kl_connector_option, p->n_options + 1);
-    if (change == NULL || options == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(change != NULL && options != NULL, err);
     for (size_t i = 0; i < p->n_options; i++) {
         options[i] = (struct kl_connector_option){.name = p->options[i].name.ptr, .value = p->options[i].value.ptr};
     }

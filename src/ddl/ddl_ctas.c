@@ -152,9 +152,7 @@ static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
     struct kl_slice text = kl_arena_dup(r->request->arena, kl_buf_view(&sql));
     bool failed = sql.failed || text.ptr == NULL;
     kl_buf_deinit(&sql);
-    if (failed) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(!failed, err);
     struct kl_sql_budget budget = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(d->catalog),
         .session = &d->stmt->session,
@@ -209,7 +207,7 @@ static enum kl_rc encode_insert(const struct kl__ddl *d, struct kl_buf *out, str
     }
     out->failed |= sql.failed;
     kl_buf_deinit(&sql);
-    return out->failed ? kl_fail_memory_limit(err) : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 static enum kl_rc read_count(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err) {
@@ -362,7 +360,7 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
     struct kl__ctas *c = KL_ARENA_NEW(r->request->arena, struct kl__ctas);
     kl_err_clear(r->err);
     if (c == NULL) {
-        kl__ddl_finish(d, kl_fail_memory_limit(r->err));
+        kl__ddl_finish(d, kl_fail_memory(r->err));
         return;
     }
     *c = (struct kl__ctas){

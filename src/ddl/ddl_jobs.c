@@ -94,7 +94,7 @@ static enum kl_rc report_tally(struct kl__ddl *d, const struct job_type *w, cons
             "Storage %s started for %zu table(s) in namespace '%.*s'. Job IDs: [%.*s]", w->noun, n->started, KL_FMT(ns),
             KL_FMT(kl_buf_view(&n->ids)));
         d->run->message = text != NULL ? kl_slice_str(text) : KL_SLICE_NONE;
-        return text != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+        return text != NULL ? KL_OK : kl_fail_memory(err);
     }
     if (n->already_active > 0) {
         kl__ddl_set_message(d,

@@ -104,9 +104,7 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     struct kl_bound update;
     as.session = &session;
     as.last_ids = NULL;
-    if (session.user.ptr == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(session.user.ptr != NULL, err);
     KL_TRY(bind_update(x, &session, &update, err));
     struct kl__write write = {.ctx = &as, .bound = &update};
     enum kl_rc rc = kl__workspace_open(x->ddl->ws, update.plan->table, session.user, err);
@@ -142,9 +140,7 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
                  ? NULL
                  : kl_arena_printf(x->ddl->run->request->arena, "UPDATE \"%s\".\"%s\" SET %s WHERE TRUE", x->table->ns,
                        x->table->name, assignments);
-    if (x->sql == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(x->sql != NULL, err);
     KL_TRY(bind_update(x, &session, &tried, err));
     kl_bound_release(&tried);
 

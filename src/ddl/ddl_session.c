@@ -37,7 +37,7 @@ void kl__ddl_kill_session(struct kl__ddl *d) {
     struct session_search *x = KL_ARENA_NEW(d->run->request->arena, struct session_search);
     struct kl_err *err = d->run->err;
     if (x == NULL) {
-        kl__ddl_finish(d, kl_fail(err, KL_E_NOMEM, "out of memory"));
+        kl__ddl_finish(d, kl_fail_memory(err));
         return;
     }
 

@@ -153,7 +153,7 @@ static enum kl_rc name_checks(struct kl__ddl *d, struct kl_table_def *def, struc
         t.checks[t.n_checks++].name = name;
     }
     def->checks = named;
-    return fits ? KL_OK : kl_fail_memory_limit(err);
+    return fits ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {

@@ -262,9 +262,7 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice target = s->bound.plan->token->user;
     struct kl_session owner = s->session;
     struct token_stmt *x = KL_ARENA_NEW(r->request->arena, struct token_stmt);
-    if (x == NULL) {
-        return kl_fail(r->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(x != NULL, r->err);
     KL_ASSERT(owner.agent == NULL); /* sql/bind_agent.c rejects token statements from agents */
     if (owner.role < KL_ROLE_USER) {
         return kl_fail(r->err, KL_E_PERMISSION_DENIED, "managing tokens requires a logged-in user");

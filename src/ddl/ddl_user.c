@@ -600,9 +600,7 @@ static void run_hash_job(struct kl__hash_job *j) {
 static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
     const struct kl_plan_user *p = s->bound.plan->user;
     struct user_stmt *u = KL_ARENA_NEW(r->request->arena, struct user_stmt);
-    if (u == NULL) {
-        return kl_fail(r->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(u != NULL, r->err);
     u->run = r;
     u->stmt = s;
     u->now_us = kl_clock_wall_us();

@@ -17,9 +17,7 @@ enum kl_rc kl__ddl_columns(
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl_arena *arena = d->run->request->arena;
     struct kl_column_def *defs = KL_ARENA_ARRAY(arena, struct kl_column_def, n + 1);
-    if (defs == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(defs != NULL, err);
     for (size_t i = 0; i < n; i++) {
         struct kl_slice name = i < p->n_columns ? p->columns[i] : cols[i].name;
         struct kl_column_def *c = &defs[i];
@@ -53,9 +51,7 @@ static enum kl_rc bind_view(struct kl__ddl *d, struct kl_cat *cat, struct kl_bou
     struct kl__run *r = d->run;
     char *sql =
         kl_arena_printf(r->request->arena, "SELECT * FROM \"%.*s\".\"%.*s\"", KL_FMT(d->def.ns), KL_FMT(d->def.name));
-    if (sql == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(sql != NULL, err);
     struct kl_sql_budget budget = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {
         .cat = cat, .session = &d->stmt->session, .executor = r->engine->options.executor, .budget = &budget};

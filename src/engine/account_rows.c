@@ -186,7 +186,7 @@ static enum kl_rc apply_change(struct kl__account_hook *hook, struct kl__writer 
 static enum kl_rc keep_metadata(struct kl_sink *sink, const struct kl_val *values, struct kl_err *err) {
     struct kl__account_change *c = KL_CONTAINER_OF(sink, struct row_write, sink)->change;
     c->metadata = kl_arena_dup(c->arena, kl_val_slice(&values[0]));
-    return c->metadata.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return c->metadata.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Builds the request. A missing row is added without triggers, as the fill would have done. */

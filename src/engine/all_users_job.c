@@ -446,7 +446,7 @@ static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
 
     struct kl_buf record = {0};
     encode_statement(r, &record);
-    enum kl_rc rc = record.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
+    enum kl_rc rc = record.failed ? kl_fail_memory(err)
                                   : kl__all_users_save(r->engine, w->number, &progress, kl_buf_view(&record), err);
     kl_buf_deinit(&record);
     KL_TRY(rc);
@@ -464,7 +464,7 @@ static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
 void kl__all_users_job_start(struct kl__run *r) {
     struct waiter *w = KL_ARENA_NEW(r->request->arena, struct waiter);
     if (w == NULL) {
-        r->rc = kl_fail_memory_limit(r->err);
+        r->rc = kl_fail_memory(r->err);
         kl__run_resume(r);
         return;
     }

@@ -66,7 +66,7 @@ void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
 void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct kl_last_ids *last_ids) {
     struct kl__run *r = kl__run_new(l, x, resume_statement);
     if (r == NULL) {
-        x->rc = kl_fail_memory_limit(&x->err);
+        x->rc = kl_fail_memory(&x->err);
         x->done(x);
         return;
     }

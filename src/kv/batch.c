@@ -726,5 +726,5 @@ enum kl_rc kl_batch_get(
         kl_buf_slice(out, p.value);
         kl_pinned_release(&p);
     }
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory for a stored value") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }

@@ -254,7 +254,7 @@ enum kl_rc kl_row_encode(const struct kl_layout *l, const struct kl_row_head *he
     }
     if (out->failed || !kl_buf_reserve(out, body)) {
         out->len = start;
-        return kl_fail(err, KL_E_NOMEM, "out of memory for a row of %zu bytes", total);
+        return kl_fail_memory(err);
     }
     put_body(out->data + out->len, l, vals, omitted);
     out->len += body;

@@ -153,14 +153,12 @@ static bool is_unavailable(const struct kl_err *err) {
 }
 
 void kl_live_client_failure(struct kl_live_client *c, struct kl_slice id, const char *code, const struct kl_err *err) {
-    struct kl_msg_live_error error = {
-        .group = {.value = err->argument, .present = err->rc == KL_E_WRONG_GROUP}, .retryable = is_retryable(err)};
-    if (is_unavailable(err)) {
-        /* The cause can last, and clients back off after this code. The SQLSTATE names the cause. */
-        code = "CLUSTER_UNAVAILABLE";
-        error.sqlstate = kl_slice_str(kl_err_sqlstate(err, err->rc));
-    }
-    queue_error(c, id, code, kl_slice_str(err->msg), error);
+    struct kl_msg_live_error error = {.sqlstate = kl_slice_str(kl_err_sqlstate(err, err->rc)),
+        .hint = err->hint[0] != '\0' ? kl_slice_str(err->hint) : KL_SLICE_NONE,
+        .group = {.value = err->argument, .present = err->rc == KL_E_WRONG_GROUP},
+        .retryable = is_retryable(err)};
+    /* The cause of an outage can last, and clients back off after this code. The SQLSTATE names the cause. */
+    queue_error(c, id, is_unavailable(err) ? "CLUSTER_UNAVAILABLE" : code, kl_slice_str(err->msg), error);
 }
 
 void kl_live__output_set_moved(struct kl_live_client *c) {

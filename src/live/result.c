@@ -38,10 +38,6 @@ struct kl_live__result {
     size_t free_bytes;              /* space at the end of its block; 0 if another result has created the block */
 };
 
-static enum kl_rc no_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_NOMEM, "out of memory for the result of a live query");
-}
-
 /* Takes over a reference to `v`, which may be NULL. */
 static void set_current(struct kl_live__result *r, struct kl_live__rows *v, size_t free_bytes) {
     kl_live__rows_unref(r->current);
@@ -182,9 +178,7 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
     r->seq_column = layout->has_row_seq ? (int)n - 1 : -1;
     size_t n_cols = layout->n_sent + layout->has_positions;
     struct kl_sink_col *sent = client_cols(layout, cols);
-    if (sent == NULL) {
-        return no_memory(err);
-    }
+    KL_TRY_ALLOC(sent != NULL, err);
     if (has_same_schema(r, sent, n_cols)) {
         free(sent);
         return KL_OK;
@@ -192,7 +186,7 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
     set_current(r, NULL, 0);
     kl_live__schema_unref(r->schema);
     r->schema = new_schema(r, sent, n_cols);
-    return r->schema != NULL ? KL_OK : no_memory(err);
+    return r->schema != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Returns the number of rows of a run that has not become the current result yet. */
@@ -596,5 +590,5 @@ enum kl_rc kl_live__result_diff(
     free(t.previous);
     free(t.continues);
     free(t.positions);
-    return ok && !t.failed ? KL_OK : no_memory(err);
+    return ok && !t.failed ? KL_OK : kl_fail_memory(err);
 }

@@ -325,7 +325,7 @@ void kl_mcp__execute_text(struct kl_mcp__call *c, struct kl_buf *sql, const stru
     struct kl_slice text = sql->failed ? KL_SLICE_NONE : kl_arena_dup(c->request->arena, kl_buf_view(sql));
     kl_buf_deinit(sql);
     if (part == NULL || vals == NULL || text.ptr == NULL) {
-        kl_mcp__finish(c, kl_fail_memory_limit(&c->err));
+        kl_mcp__finish(c, kl_fail_memory(&c->err));
         return;
     }
     for (size_t i = 0; i < n_params; i++) {

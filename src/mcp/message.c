@@ -271,7 +271,7 @@ static enum kl_mcp_need dispatch(struct kl_mcp__call *c, struct kl_slice name) {
 enum kl_mcp_need kl_mcp_read(struct kl_mcp_request *r) {
     struct kl_mcp__call *c = r->call = KL_ARENA_NEW(r->arena, struct kl_mcp__call);
     if (c == NULL) {
-        r->rc = kl_fail_memory_limit(&r->err);
+        r->rc = kl_fail_memory(&r->err);
         return KL_MCP_COMPLETE;
     }
     c->request = r;

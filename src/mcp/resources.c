@@ -48,7 +48,7 @@ enum kl_rc kl_mcp__read_uri(
     *ret_sql = kl_arena_dup(c->request->arena, kl_buf_view(&sql));
     *ret_since = query.len > since.len ? kl_slice_from(query, since.len) : KL_S("0");
     kl_buf_deinit(&sql);
-    return ret_sql->ptr != NULL ? KL_OK : kl_fail_memory_limit(&c->err);
+    return ret_sql->ptr != NULL ? KL_OK : kl_fail_memory(&c->err);
 }
 
 /* The pagination cursor is an index into the catalog's tables, which are sorted by name. */
@@ -246,7 +246,7 @@ void kl_mcp__listen(struct kl_mcp__call *c) {
     struct kl_json_walk walk;
     struct kl_slice key, uri;
     if (l == NULL) {
-        end_listener(&(struct listener){.call = c}, kl_fail_memory_limit(&c->err));
+        end_listener(&(struct listener){.call = c}, kl_fail_memory(&c->err));
         return;
     }
     l->call = c;

@@ -200,7 +200,7 @@ static enum kl_rc read_text(
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must not be empty", p->name);
     }
     *ret = kl_arena_dup(c->request->arena, text);
-    return ret->ptr != NULL ? KL_OK : kl_fail_memory_limit(&c->err);
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(&c->err);
 }
 
 /* Checks that `sql` is exactly one statement, and trims it to that statement. BEGIN is rejected, because it would let
@@ -228,9 +228,7 @@ static enum kl_rc read_params(struct kl_mcp__call *c, struct kl_slice json, stru
     struct kl_slice copy =
         kl_arena_dup(c->request->arena, json); /* parse a copy, because the parser modifies its input */
     struct kl_msg_params params = {0};
-    if (copy.ptr == NULL) {
-        return kl_fail_memory_limit(&c->err);
-    }
+    KL_TRY_ALLOC(copy.ptr != NULL, &c->err);
     KL_TRY(kl_msg_read_params((char *)copy.ptr, copy.len, c->request->arena, &params, &c->err));
     ret->params = params.vals;
     ret->n_params = params.n;
@@ -254,9 +252,7 @@ static enum kl_rc read_statements(struct kl_mcp__call *c, struct kl_slice json) 
     }
     args->statements = KL_ARENA_ARRAY(c->request->arena, struct kl_exec_part, (size_t)n);
     args->n_statements = 0;
-    if (args->statements == NULL) {
-        return kl_fail_memory_limit(&c->err);
-    }
+    KL_TRY_ALLOC(args->statements != NULL, &c->err);
     if (!is_array) {
         return read_statement(c, json, &args->statements[args->n_statements++]);
     }

@@ -279,7 +279,7 @@ static enum kl_rc process_schema(struct watch *w, struct kl_slice schema) {
                 &w->call->err, KL_E_TOO_LARGE, "the query has too many columns; select only the columns you need");
         }
         if (col.name.ptr == NULL || kl_type_from_json_name(kl_mcp__member(column, "data_type"), &col.type) != KL_OK) {
-            return kl_fail_memory_limit(&w->call->err);
+            return kl_fail_memory(&w->call->err);
         }
         w->has_key |= flags.len > 0 && kl_json_has(flags, KL_S("pk"));
         w->cols[w->n_cols++] = col;
@@ -538,13 +538,13 @@ static enum kl_rc choose_query(struct watch *w) {
         w->query.sql =
             kl_slice_str(kl_arena_printf(c->request->arena, "SELECT * FROM (%.*s\n) AS q", KL_FMT(w->query.sql)));
     }
-    return w->query.sql.ptr != NULL ? KL_OK : kl_fail_memory_limit(&c->err);
+    return w->query.sql.ptr != NULL ? KL_OK : kl_fail_memory(&c->err);
 }
 
 void kl_mcp__watch(struct kl_mcp__call *c) {
     struct watch *w = KL_ARENA_NEW(c->request->arena, struct watch);
     if (w == NULL) {
-        kl_mcp__finish(c, kl_fail_memory_limit(&c->err));
+        kl_mcp__finish(c, kl_fail_memory(&c->err));
         return;
     }
     w->call = c;

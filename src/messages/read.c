@@ -379,7 +379,7 @@ static enum kl_rc detect_bytes(struct reader *r, struct kl_val *v) {
         return KL_OK;
     }
     enum kl_rc rc = kl_val_cast(&json, KL_TYPE(BYTES), KL_CAST_ASSIGN, r->arena, &bytes, NULL);
-    if (rc == KL_E_TOO_LARGE) {
+    if (kl_rc_lacks_memory(rc)) {
         return syntax_error(r, "binary parameter exceeds the memory limit");
     }
     if (rc == KL_OK) {

@@ -120,7 +120,7 @@ static enum kl_rc put_blocks(struct kl_object_store *b, const char *path, struct
         kl_buf_printf(list, "<Latest>%s</Latest>", id);
     }
     kl_buf_puts(list, "</BlockList>");
-    return list->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return list->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* Uploads an object in one request or, if it exceeds part_bytes, as blocks followed by a block list. */

@@ -104,9 +104,7 @@ static char *url_of(const struct kl_object_store *b, const struct kl_object_stor
 enum kl_rc kl_object_store__exchange(struct kl_object_store *b, struct kl_object_store__request *r,
     struct kl_object_store__response *a, const struct kl_deadline *until, struct kl_err *err) {
     kl_autofree char *url = url_of(b, r);
-    if (!url) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(url, err);
     const struct kl_curl_request request = {.method = r->method,
         .url = url,
         .headers = r->headers,

@@ -111,7 +111,7 @@ static enum kl_rc put_parts(struct upload *u, struct kl_err *err) {
         KL_TRY(put_part(u, ++number, at, KL_MIN(part, u->source.size - at), err));
     }
     kl_buf_puts(&u->parts, "</CompleteMultipartUpload>");
-    return u->parts.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : complete(u, err);
+    return u->parts.failed ? kl_fail_memory(err) : complete(u, err);
 }
 
 /* Uploads an object with one PUT or, if it exceeds part_bytes, as a multipart upload. */

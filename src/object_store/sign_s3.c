@@ -86,8 +86,8 @@ enum kl_rc kl_object_store__s3_sign_at(
     struct kl_buf text = {0};
     put_canonical(r, &text);
     struct kl_object_store__source canonical = {.memory = kl_buf_view(&text), .fd = -1, .size = text.len};
-    enum kl_rc rc = text.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
-                                : kl_object_store__digest(&canonical, KL_OBJECT_STORE__SHA256, sum, err);
+    enum kl_rc rc =
+        text.failed ? kl_fail_memory(err) : kl_object_store__digest(&canonical, KL_OBJECT_STORE__SHA256, sum, err);
     if (rc == KL_OK) {
         kl_buf_clear(&text);
         kl_buf_printf(&text, "AWS4-HMAC-SHA256\n%s\n%s/%s/s3/aws4_request\n%s", stamp, day, b->config.region, sum);

@@ -97,9 +97,7 @@ static enum kl_rc add_version(
     bool has_id = id != NULL && id[0] != '\0';
     const struct version x = {has_id ? kind : RETAINED, kl_arena_printf(&v->strings, "%s", path),
         kl_arena_printf(&v->strings, "%s", has_id ? id : "")};
-    if (x.path == NULL || x.id == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(x.path != NULL && x.id != NULL, err);
     KL_GROW(v->all, v->cap, v->n + 1);
     v->all[v->n++] = x;
     return KL_OK;

@@ -39,9 +39,7 @@ enum kl_rc kl_oidc__account_id(const struct kl_oidc_provider *provider, struct k
     struct kl_slice *ret, struct kl_err *err) {
     char buffer[KL_USER_ID_MAX + 1];
     struct kl_buf id = kl_buf_on(buffer, sizeof buffer);
-    if (subject.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(subject.ptr != NULL, err);
     if (kl_account_id_is_uuid(subject)) {
         kl_buf_slice(&id, subject);
     } else if (provider->uuid_ids) {
@@ -61,7 +59,7 @@ enum kl_rc kl_oidc__account_id(const struct kl_oidc_provider *provider, struct k
         KL_ASSERT(!id.failed);
     }
     *ret = kl_arena_dup(arena, kl_buf_view(&id));
-    return ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->ptr ? KL_OK : kl_fail_memory(err);
 }
 
 struct kl_slice kl_oidc__tenant_subject(struct kl_slice issuer, struct kl_slice subject, struct kl_arena *arena) {
@@ -157,7 +155,7 @@ enum kl_rc kl_oidc_new_account(
         .updated_us = issued_us(identity),
         .auth_data = data.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&data))};
     kl_buf_deinit(&data);
-    return ret->auth_data.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->auth_data.ptr ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_oidc_add_profile(struct kl_oidc_job *job, struct kl_user *u) {
@@ -181,7 +179,7 @@ enum kl_rc kl_oidc_add_profile(struct kl_oidc_job *job, struct kl_user *u) {
     u->user_metadata = json.failed ? KL_SLICE_NONE : kl_arena_dup(job->arena, kl_buf_view(&json));
     u->app_metadata =
         kl_slice_str(kl_arena_printf(job->arena, "{\"provider\":\"%s\",\"providers\":[\"%s\"]}", name, name));
-    return u->user_metadata.ptr && u->app_metadata.ptr ? KL_OK : kl_fail(&job->err, KL_E_NOMEM, "out of memory");
+    return u->user_metadata.ptr && u->app_metadata.ptr ? KL_OK : kl_fail_memory(&job->err);
 }
 
 /* ---- links ---- */

@@ -58,7 +58,7 @@ static enum kl_rc build_login_url(struct kl_oidc_job *job) {
     put_field(&url, "code_challenge_method", KL_S("S256"));
     job->url = url.failed ? KL_SLICE_NONE : kl_arena_dup(job->arena, kl_buf_view(&url));
     kl_buf_deinit(&url);
-    return job->url.ptr ? KL_OK : kl_fail(&job->err, KL_E_NOMEM, "out of memory");
+    return job->url.ptr ? KL_OK : kl_fail_memory(&job->err);
 }
 
 /* ---- code exchange ---- */
@@ -98,7 +98,7 @@ static enum kl_rc post_code(
         .authorization = basic.data,
         .until = {kl_clock_mono_ns() + KL_OIDC__TIMEOUT_NS, &p->oidc->stopping}};
     enum kl_rc rc = form.failed || basic.failed
-                        ? kl_fail(&job->err, KL_E_NOMEM, "out of memory")
+                        ? kl_fail_memory(&job->err)
                         : kl_curl_fetch(p->oidc->web, &request, ret_status, response, &job->err);
     OPENSSL_cleanse(form.data, form.len);
     OPENSSL_cleanse(basic.data, basic.len);

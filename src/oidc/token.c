@@ -120,7 +120,7 @@ static enum kl_rc replace_email(
     kl_buf_putc(&rewritten, '}');
     *claims = rewritten.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&rewritten));
     kl_buf_deinit(&rewritten);
-    return claims->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return claims->ptr ? KL_OK : kl_fail_memory(err);
 }
 
 /* Sets the identity's email address, in lower case, and updates its `email` claim to match. An unverified address is
@@ -133,9 +133,7 @@ static enum kl_rc normalize_email(
     struct kl_slice claimed = kl_json_text(identity->claims, "email", arena);
     if (kl_email_check(claimed, NULL) == KL_OK && is_email_verified(p, identity->claims)) {
         identity->token.email = kl_email_lower(claimed, arena);
-        if (!identity->token.email.ptr) {
-            return kl_fail(err, KL_E_NOMEM, "out of memory");
-        }
+        KL_TRY_ALLOC(identity->token.email.ptr, err);
         if (kl_slice_eq(identity->token.email, claimed)) {
             return KL_OK;
         }

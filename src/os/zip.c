@@ -342,7 +342,7 @@ enum kl_rc kl_zip_finish(struct kl_zip *z, uint64_t *ret_bytes, struct kl_err *e
         put_central(z, &z->entries[i], &b);
     }
     put_end(z, b.len, &b);
-    enum kl_rc rc = b.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : put(z, b.data, b.len, err);
+    enum kl_rc rc = b.failed ? kl_fail_memory(err) : put(z, b.data, b.len, err);
     kl_buf_deinit(&b);
     if (rc == KL_OK && z->fd >= 0 && kl_fsync_paced(z->fd) != 0) {
         rc = io_failed(z, err);

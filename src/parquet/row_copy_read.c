@@ -146,9 +146,7 @@ static enum kl_rc load_head(struct reader *r, struct kl_parquet__key key, struct
     r->head = kl_parquet__block_new();
     KL_TRY(read_piece(r, kl_parquet__group_offset(s, s->n_groups), kl_parquet__table_bytes(s), err));
     kl_buf_slice(&r->head->rows, kl_buf_view(&r->piece));
-    if (r->head->rows.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!r->head->rows.failed, err);
     KL_TRY(read_listed_piece(r, s->n_groups, err));
     r->head->dictionary = ZSTD_createDDict(r->piece.data, r->piece.len);
     if (r->head->dictionary == NULL) {
@@ -196,9 +194,7 @@ static enum kl_rc load_directory(struct reader *r, struct kl_parquet__key key, s
             return fail_corrupt(err);
         }
     }
-    if (d->rows.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!d->rows.failed, err);
     if (in.failed || (!is_sorted && d->entries[d->n_rows - 1].seq != r->segment->group_ends[key.group])) {
         return fail_corrupt(err);
     }

@@ -49,9 +49,7 @@ static enum kl_rc write_at(int fd, uint64_t at, struct kl_slice bytes, struct kl
 
 /* Writes and clears w->out. */
 static enum kl_rc drain(struct writer *w, struct kl_err *err) {
-    if (w->out.failed || w->table.failed || w->directory.failed || w->plain.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!w->out.failed && !w->table.failed && !w->directory.failed && !w->plain.failed, err);
     KL_TRY(write_at(w->draft->fd, w->at, kl_buf_view(&w->out), err));
     w->at += w->out.len;
     kl_buf_clear(&w->out);
@@ -127,9 +125,7 @@ static enum kl_rc build_dictionary(struct writer *w, struct kl_err *err) {
     }
 
     size_t capacity = content_bytes + DICTIONARY_TABLES_BYTES;
-    if (!kl_buf_reserve(&w->dictionary, capacity)) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(&w->dictionary, capacity), err);
     size_t bytes = ZDICT_finalizeDictionary(w->dictionary.data, capacity, content, content_bytes, w->plain.data, sizes,
         (unsigned)n_samples, (ZDICT_params_t){.compressionLevel = LEVEL});
     if (ZDICT_isError(bytes)) {
@@ -235,9 +231,7 @@ static enum kl_rc put_sorted_stripe(struct writer *w, struct kl_err *err) {
             kl_buf_varint(&w->directory, sizes[i]);
             at += sizes[i];
         }
-        if (w->plain.failed || w->directory.failed) {
-            return kl_fail(err, KL_E_NOMEM, "out of memory");
-        }
+        KL_TRY_ALLOC(!w->plain.failed && !w->directory.failed, err);
         put_listed_piece(w, kl_buf_view(&w->directory));
     }
     return KL_OK;

@@ -89,9 +89,7 @@ enum kl_rc kl_parquet__encrypt(struct kl_memory_file *plain, const struct kl_par
     kl_memory_file_deinit(plain); /* many threads may wait for the disk at once */
     s->checksum = stored.checksum;
     s->header = kl_arena_dup(arena, kl_slice(stored.header, sizeof(stored.header)));
-    if (s->header.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(s->header.ptr != NULL, err);
     KL_TRY(kl_parquet__open_fd(w->file, O_RDONLY, &fd, &s->bytes, err));
     enum kl_rc rc = sync_file(fd, w->file, err);
     close(fd);

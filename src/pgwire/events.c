@@ -83,6 +83,7 @@ static bool handle_error_message(struct kl_pgwire *s, struct kl_slice message) {
     bool is_usable = state.len == 5 && !kl_slice_eq_str(state, "08P01");
     memcpy(s->request.sqlstate, is_usable ? state.ptr : "55000", sizeof s->request.sqlstate);
     kl_pgwire__fail(s, s->request.sqlstate, "%.*s", KL_FMT(text));
+    kl_err_hint(kl_pgwire__err(s), "%.*s", KL_FMT(kl_json_text(message, "hint", &s->arena)));
     return true;
 }
 

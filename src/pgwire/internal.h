@@ -213,7 +213,7 @@ void kl_pgwire__resume(struct kl_pgwire *s);
 kl_failure kl_pgwire__fail(struct kl_pgwire *s, const char *sqlstate, const char *fmt, ...) KL_PRINTF(3, 4);
 /* Fails with SQLSTATE 0A000 because the result columns of a statement differ from its description. */
 enum kl_rc kl_pgwire__columns_changed(struct kl_err *err);
-/* Records an allocation failure: 53200 if the memory budget rejected the allocation, otherwise 54000. Returns s->rc. */
+/* Records the error of kl_fail_memory, or that of the session's charge. Sets s->rc and returns it. */
 kl_failure kl_pgwire__no_memory(struct kl_pgwire *s);
 
 /* ==== message.c: writing backend messages and reading the fields of frontend messages ==== */

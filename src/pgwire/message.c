@@ -103,12 +103,12 @@ static void put_report(struct kl_buf *out, char type, const char *severity, cons
 void kl_pgwire__put_error(struct kl_pgwire *s, const char *severity) {
     struct kl_err *err = kl_pgwire__err(s);
     struct kl_pgwire_error e;
-    /* Exhausting the user's memory budget does not count as an internal error. */
-    if (s->rc != KL_E_NOMEM || s->charge.refused == 0) {
-        char connection[32];
-        snprintf(connection, sizeof connection, "connection %d", s->connection.id);
-        kl_log_if_internal("postgres", connection, s->rc, kl_pgwire__err(s));
+    char connection[32];
+    snprintf(connection, sizeof connection, "connection %d", s->connection.id);
+    if (err->mark == KL_MARK_MEMORY) {
+        s->rc = kl_charge_prefer_error(&s->charge, s->rc, err);
     }
+    kl_log_if_internal("postgres", connection, s->rc, err);
     bool has_position = err->position > 0 && (size_t)err->position <= s->text.sql.len + 1 && s->text.sent.len > 0;
     err->position = has_position ? err->position + (int)(s->text.sql.ptr - s->text.sent.ptr) : 0;
     kl_pgwire_error_of(err, s->rc, s->text.sent, &e);

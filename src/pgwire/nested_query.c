@@ -22,7 +22,7 @@ struct kl_slice kl_pgwire__rest(const struct kl_pgwire__parser *w) {
 enum kl_rc kl_pgwire__parse_string(struct kl_pgwire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
     enum kl_rc rc = w->tok.kind == KL_TOK_STRING ? kl_sql__string(&w->tok, arena, ret) : KL_E_INVALID_SQL;
     if (rc != KL_OK) {
-        return rc == KL_E_TOO_LARGE ? kl_pgwire__no_memory(w->session) : kl_pgwire__syntax_error(w);
+        return kl_rc_lacks_memory(rc) ? kl_pgwire__no_memory(w->session) : kl_pgwire__syntax_error(w);
     }
     kl_pgwire__advance(w);
     return KL_OK;

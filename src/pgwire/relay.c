@@ -315,7 +315,7 @@ enum kl_rc kl_pgwire_block_encode(
     KL_TRY(kl_temp_file_read(r->rows.file, number, &block, err));
     kl_buf_le64(out, number > 0 ? ends[number - 1] : 0);
     kl_buf_slice(out, kl_buf_view(&block));
-    return out->failed ? kl_fail_memory_limit(err) : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl_pgwire_block_decode(struct kl_pgwire_result *r, struct kl_slice bytes, struct kl_err *err) {

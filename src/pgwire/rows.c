@@ -61,9 +61,7 @@ static enum kl_rc write_window(struct kl_pgwire_rows *r, struct kl_err *err) {
     if (r->file == NULL) {
         r->file = kl_temp_file_new(r->space, r->window.charge->user, r->window.charge);
     }
-    if (!kl_buf_reserve(&r->block_ends, sizeof r->n)) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(&r->block_ends, sizeof r->n), err);
     KL_TRY(kl_temp_file_append(r->file, kl_buf_view(&r->window), err));
     kl_buf_append(&r->block_ends, &r->n, sizeof r->n);
     kl_buf_clear(&r->window);

@@ -164,7 +164,7 @@ static void abandon_message(struct kl_pgwire *s) {
     const char type = s->in.data[s->in_at];
     const size_t bytes = s->in_needed, missing = bytes - (s->in.len - s->in_at);
     s->rc = kl_charge_error(&s->in_charge, kl_pgwire__err(s));
-    s->sqlstate = "53200";
+    s->sqlstate = NULL;
     kl_buf_deinit(&s->in);
     s->in_at = s->in_needed = 0;
     reject_message(s, type, bytes);

@@ -46,12 +46,8 @@ enum kl_rc kl_pgwire__columns_changed(struct kl_err *err) {
 }
 
 kl_failure kl_pgwire__no_memory(struct kl_pgwire *s) {
-    if (s->charge.refused == 0) {
-        s->sqlstate = NULL;
-        return s->rc = kl_fail_memory_limit(kl_pgwire__err(s));
-    }
-    s->rc = kl_charge_error(&s->charge, kl_pgwire__err(s));
-    s->sqlstate = "53200";
+    s->sqlstate = NULL;
+    s->rc = kl_charge_prefer_error(&s->charge, kl_fail_memory(kl_pgwire__err(s)), kl_pgwire__err(s));
     s->charge.refused = 0;
     return s->rc;
 }

@@ -159,9 +159,7 @@ static enum kl_rc put_chunk(struct call *x, const char *name, uint64_t offset, s
     kl_buf_u8(out, false); /* no error */
     kl_buf_le64(out, (uint64_t)st.st_size);
     size_t wanted = offset < (uint64_t)st.st_size ? KL_MIN((uint64_t)st.st_size - offset, CHUNK_BYTES) : 0;
-    if (!kl_buf_reserve(out, wanted)) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(out, wanted), err);
     while (wanted > 0) {
         ssize_t n = pread(x->file, out->data + out->len, wanted, (off_t)offset);
         if (n <= 0) {

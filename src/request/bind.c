@@ -135,9 +135,7 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
 static enum kl_rc list_step_results(
     const struct kl__stmt *s, struct kl_arena *arena, struct kl_sql_ctx *ctx, struct kl_err *err) {
     struct kl_cte_result *list = KL_ARENA_ARRAY(arena, struct kl_cte_result, s->step_index + 1);
-    if (list == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(list != NULL, err);
     for (const struct kl__stmt *before = s - s->step_index; before < s; before++) {
         if (before->result_table != NULL) {
             list[ctx->n_cte_results++] =
@@ -553,9 +551,7 @@ static enum kl_rc add_statement(struct kl__run *r, const struct kl__stmt *s) {
     if (r->n_stmts == r->cap_stmts) {
         r->cap_stmts = r->cap_stmts > 0 ? r->cap_stmts * 4 : 1;
         struct kl__stmt *stmts = KL_ARENA_ARRAY(kl__statement_arena(r), struct kl__stmt, r->cap_stmts);
-        if (stmts == NULL) {
-            return kl_fail(r->err, KL_E_TOO_LARGE, "the statements of the request exceed its memory limit");
-        }
+        KL_TRY_ALLOC(stmts != NULL, r->err);
         if (r->n_stmts > 0) {
             memcpy(stmts, r->stmts, r->n_stmts * sizeof(*stmts));
         }

@@ -78,9 +78,7 @@ static void allow_restart(struct kl__locker *locker, const struct kl__compound_r
 
 enum kl_rc kl__compound_begin(struct kl__run *r) {
     struct kl__compound_results *g = KL_ARENA_NEW(kl__statement_arena(r), struct kl__compound_results);
-    if (g == NULL) {
-        return kl_fail_memory_limit(r->err);
-    }
+    KL_TRY_ALLOC(g != NULL, r->err);
     if (r->engine->follows) {
         return kl__fail_not_leader(r->engine, r->err);
     }

@@ -36,9 +36,7 @@ enum kl_rc kl__defer_drop(struct kl__run *r, const struct kl__stmt *s, struct kl
 
     struct kl__deferred_drop *d = KL_ARENA_NEW(r->request->arena, struct kl__deferred_drop);
     const struct kl_slice user = kl_arena_dup(r->request->arena, p->id);
-    if (d == NULL || user.ptr == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(d != NULL && user.ptr != NULL, err);
     *d = (struct kl__deferred_drop){r->deferred_drops, user, p->immediately};
     r->deferred_drops = d;
     return KL_OK;

@@ -93,9 +93,7 @@ enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache) 
     struct kl_exec_part *part = KL_ARENA_NEW(r->request->arena, struct kl_exec_part);
     struct kl_type *types = KL_ARENA_ARRAY(r->request->arena, struct kl_type, n + 1);
     struct kl_val *vals = KL_ARENA_ARRAY(r->request->arena, struct kl_val, n + 1);
-    if (part == NULL || types == NULL || vals == NULL) {
-        return kl_fail_memory_limit(r->err);
-    }
+    KL_TRY_ALLOC(part != NULL && types != NULL && vals != NULL, r->err);
     for (size_t i = 0; i < n; i++) {
         types[i] = i < d->n_params ? d->params[i] : KL_TYPE(NULL);
         vals[i] = kl_pg_untyped_text(KL_TYPE(TEXT), kl_slice_str(placeholder_text));
@@ -131,9 +129,7 @@ struct column_sink {
 static enum kl_rc copy_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_exec *x = KL_CONTAINER_OF(s, struct column_sink, sink)->request;
     struct kl_sink_col *copy = kl_sink_cols_dup(x->arena, cols, n);
-    if (copy == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(copy != NULL, err);
     x->describe->has_rows = true;
     x->describe->cols = copy;
     x->describe->n_cols = n;

@@ -310,7 +310,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     unsigned depth = kl__block_depth(r);
     struct kl__do_block *block = KL_ARENA_NEW(kl__statement_arena(r), struct kl__do_block);
     if (block == NULL) {
-        r->rc = kl_fail_memory_limit(r->err);
+        r->rc = kl_fail_memory(r->err);
     } else if (kl_routine_check_depth(depth, r->err) != KL_OK) {
         r->rc = r->err->rc;
     } else if (s->inner.ptr != s->text.text.ptr) {

@@ -295,9 +295,7 @@ static enum kl_rc find_target(
     row->params[1] = cell.key;
     row->table = cell.table->id;
     row->is_split = row->is_split && kl_table_is_shared(cell.table);
-    if (!copy_column(c, arena, &row->column) || !write_statements(cell.table, c, arena, row)) {
-        return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(copy_column(c, arena, &row->column) && write_statements(cell.table, c, arena, row), &x->err);
     x->column = &row->column;
     return KL_OK;
 }
@@ -343,7 +341,7 @@ bool kl_durable_row_existed_at(
 static enum kl_rc append_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct kl_buf *content = ctx;
     kl_buf_slice(content, bytes);
-    return content->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return content->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* Reads the stream's stored content into `out` and appends the pending write. A stream that is being created has no
@@ -378,9 +376,7 @@ enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, 
     const struct kl_slice content = rc == KL_OK && !out.failed ? kl_arena_dup(arena, kl_buf_view(&out)) : KL_SLICE_NONE;
     kl_buf_deinit(&out);
     KL_TRY(rc);
-    if (content.ptr == NULL) {
-        return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(content.ptr != NULL, &x->err);
     if (needs_reservation(row)) {
         static_assert(sizeof(row->digest) == KL__DIGEST_BYTES, "the digest must fit an idempotency record");
         SHA256((const unsigned char *)content.ptr, content.len, row->digest);
@@ -466,7 +462,7 @@ static enum kl_rc find_document(
         sql = kl_arena_printf(arena, "SELECT %s FROM %s WHERE %s = $1", row->column, row->table, row->key);
     }
     row->select = (struct kl_exec_part){kl_slice_str(sql), row->params, 1};
-    return sql != NULL ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+    return sql != NULL ? KL_OK : kl_fail_memory(&x->err);
 }
 
 enum kl_rc kl_document_row_find(

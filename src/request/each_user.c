@@ -96,9 +96,7 @@ static enum kl_rc run_as(
     struct kl__run *r = x->run;
     /* The recorded changes and trigger events refer to the id. */
     const struct kl_session session = session_for(x, kl_arena_dup(&r->writer->drain, user), claims);
-    if (session.user.ptr == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(session.user.ptr != NULL, err);
 
     struct kl_last_ids last_ids = {0}, *caller_ids = r->ctx.last_ids;
     struct kl__write write = {.ctx = &r->ctx, .bound = &x->stmt->bound, .keys = KL__KEYS_AS_DECLARED};
@@ -242,9 +240,7 @@ static enum kl_rc group_events(
         struct user_events *group = kl_map_get(&users, queued->user);
         group = group != NULL ? group : KL_ARENA_NEW(arena, struct user_events);
         struct kl__trigger_event *event = KL_ARENA_NEW(arena, struct kl__trigger_event);
-        if (group == NULL || event == NULL) {
-            return kl_fail_memory_limit(err);
-        }
+        KL_TRY_ALLOC(group != NULL && event != NULL, err);
         if (group->first == NULL) {
             kl_map_put(&users, queued->user, group);
             *ret = group;

@@ -72,9 +72,7 @@ static enum kl_rc count_policies(
     int16_t *slots = KL_ARENA_ARRAY(ev->arena, int16_t, t->n_cols + 2);
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, t->n_cols + 2 + (c->select ? c->select->n_slots : 0));
     struct kl_source *source;
-    if (slots == NULL || row == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
-    }
+    KL_TRY_ALLOC(slots != NULL && row != NULL, err);
     for (size_t i = 0; i < t->n_cols; i++) {
         slots[i] = (int16_t)i;
     }
@@ -176,7 +174,7 @@ static enum kl_rc send_lines(
 }
 
 static enum kl_rc send_buffer(struct kl__run *r, const struct kl_bound *b, struct kl_buf *text, struct kl_err *err) {
-    return text->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : send_lines(r, b, kl_buf_view(text), err);
+    return text->failed ? kl_fail_memory(err) : send_lines(r, b, kl_buf_view(text), err);
 }
 
 enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_err *err) {

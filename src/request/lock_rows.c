@@ -81,9 +81,7 @@ static enum kl_rc decode_row(
     const struct locking *l, const struct kl_row_view *view, struct kl_val **ret, struct kl_err *err) {
     const struct kl_table *t = l->clause->table;
     struct kl_val *row = *ret = KL_ARENA_ARRAY(l->ev->arena, struct kl_val, t->n_cols + 1);
-    if (row == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
-    }
+    KL_TRY_ALLOC(row != NULL, err);
     for (unsigned i = 0; i < t->n_cols; i++) {
         if (t->cols[i].pk_pos != 0) {
             KL_TRY(kl_table_get(t, view, i, l->ev->arena, &row[i]));

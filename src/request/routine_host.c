@@ -92,9 +92,7 @@ static enum kl_rc bind_pieces(
     }
     struct kl_exec_part *parts = KL_ARENA_ARRAY(&n->arena, struct kl_exec_part, n_pieces);
     ret->list = KL_ARENA_ARRAY(&n->arena, struct kl__stmt, n_pieces);
-    if (parts == NULL || ret->list == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(parts != NULL && ret->list != NULL, err);
     for (size_t i = 0; i < n_pieces; i++) {
         parts[i] = (struct kl_exec_part){.sql = pieces[i].text};
         ret->list[ret->n++] = (struct kl__stmt){.part = &parts[i], .piece = i, .n_pieces = n_pieces};
@@ -123,9 +121,7 @@ static enum kl_rc bind_sql(struct nested *n, struct kl_slice sql, struct plans *
     const struct kl_params params = kl_routine_parameters(n->frame);
     ret->sql = (struct kl_exec_part){sql, params.vals, params.n};
     ret->list = n_steps > 0 ? KL_ARENA_ARRAY(&n->arena, struct kl__stmt, n_steps) : &ret->single;
-    if (ret->list == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(ret->list != NULL, err);
     for (size_t i = 0; i < KL_MAX(n_steps, (size_t)1); i++) {
         ret->list[ret->n++] = (struct kl__stmt){
             .part = &ret->sql, .step = n_steps > 0 ? &steps[i] : NULL, .step_index = i, .n_steps = n_steps};

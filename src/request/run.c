@@ -108,16 +108,6 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
 
 /* ---- ending a request ---- */
 
-/* Replaces the error with the one from kl_charge_error if the memory budget rejected an allocation. Running out of
- * memory can cause many different errors, but only that one explains what to do. */
-static enum kl_rc prefer_memory_error(struct kl__run *r, enum kl_rc rc) {
-    const struct kl_charge *c = r->request->charge;
-    if (rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0) {
-        return rc;
-    }
-    return kl_charge_error(c, r->err);
-}
-
 void kl__release_statements(struct kl__stmt *list, size_t n) {
     for (size_t i = 0; i < n; i++) {
         struct kl__stmt *s = &list[i];
@@ -186,7 +176,9 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
     x->done(x);
 }
 
-void kl__run_end(struct kl__run *r, enum kl_rc rc) { end_run(r, prefer_memory_error(r, rc)); }
+void kl__run_end(struct kl__run *r, enum kl_rc rc) {
+    end_run(r, kl_charge_prefer_error(r->request->charge, rc, r->err));
+}
 
 /* Error responses end up in logs and tickets, so they must not repeat passwords or credentials. */
 void kl__run_set_failed_sql(struct kl__run *r, const struct kl__stmt *s) {
@@ -222,7 +214,7 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     if (rc == KL_E_CANCELLED) { /* use the same message regardless of which component noticed the cancellation */
         kl_deadline_fail(rc, r->err);
     }
-    rc = prefer_memory_error(r, rc);
+    rc = kl_charge_prefer_error(r->request->charge, rc, r->err);
 
     if (kl__has_other_groups(r->engine)) {
         rc = kl__run_redirect(r, rc);
@@ -316,9 +308,7 @@ enum kl_rc kl__run_add_job(struct kl__run *r, const char *id, struct kl_err *err
     size_t n = fields->n_job_ids;
     if ((n & (n - 1)) == 0) { /* the capacity doubles at each power of two */
         const char **ids = KL_ARENA_ARRAY(r->request->arena, const char *, n > 0 ? 2 * n : 1);
-        if (ids == NULL) {
-            return kl_fail_memory_limit(err);
-        }
+        KL_TRY_ALLOC(ids != NULL, err);
         for (size_t i = 0; i < n; i++) {
             ids[i] = fields->job_ids[i];
         }
@@ -326,9 +316,7 @@ enum kl_rc kl__run_add_job(struct kl__run *r, const char *id, struct kl_err *err
     }
 
     fields->job_ids[n] = kl_arena_printf(r->request->arena, "%s", id);
-    if (fields->job_ids[n] == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(fields->job_ids[n] != NULL, err);
     fields->n_job_ids++;
     return KL_OK;
 }

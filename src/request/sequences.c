@@ -392,7 +392,7 @@ static void post_next(struct storing *x) {
 void kl__run_store_counters(struct kl__run *r, void (*done)(struct kl__run *r)) {
     struct storing *x = KL_ARENA_NEW(r->request->arena, struct storing);
     if (x == NULL) {
-        r->rc = kl_fail_memory_limit(r->err);
+        r->rc = kl_fail_memory(r->err);
         done(r);
         return;
     }

@@ -102,7 +102,7 @@ enum kl_rc kl__settings_forward(struct kl__run *r) {
         return KL_E_TOO_LARGE;
     }
     x->settings = kl_arena_dup(x->arena, kl_buf_view(&bytes));
-    return x->settings.ptr != NULL ? KL_OK : kl_fail_memory_limit(r->err);
+    return x->settings.ptr != NULL ? KL_OK : kl_fail_memory(r->err);
 }
 
 /* ---- marks ---- */

@@ -50,7 +50,7 @@ enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s
     const struct kl_val vals[] = {kl_val_text(KL_S("subscription_required")), kl_val_text(KL_S("/v1/ws")),
         kl_val_str(KL_T_JSON, kl_buf_view(&json)),
         kl_val_text(KL_S("Send the subscription in a subscribe message over the WebSocket"))};
-    enum kl_rc rc = json.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : send_one_row(r, vals, err);
+    enum kl_rc rc = json.failed ? kl_fail_memory(err) : send_one_row(r, vals, err);
     kl_buf_deinit(&json);
     return rc;
 }
@@ -93,7 +93,7 @@ enum kl_rc kl__show_stats(struct kl__run *r, struct kl_table *t, struct kl_err *
         kl_val_i64(t->type == KL_TABLE_STREAM && rows > 0), kl_val_i64((int64_t)bytes),
         kl_val_i64((int64_t)size.hot_rows), kl_val_i64((int64_t)size.cold_rows), kl_val_i64((int64_t)size.hot_bytes),
         kl_val_i64((int64_t)size.cold_bytes), kl_val_str(KL_T_JSON, kl_buf_view(&options))};
-    enum kl_rc rc = options.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : send_one_row(r, vals, err);
+    enum kl_rc rc = options.failed ? kl_fail_memory(err) : send_one_row(r, vals, err);
     kl_buf_deinit(&options);
     return rc;
 }

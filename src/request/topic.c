@@ -87,9 +87,8 @@ static enum kl_rc track_deliveries(
     struct kl_delivery *messages = KL_ARENA_ARRAY(arena, struct kl_delivery, p->limit);
     const struct kl_slice ns = kl_arena_dup(arena, p->ns), topic = kl_arena_dup(arena, p->name),
                           group = kl_arena_dup(arena, p->group);
-    if (deliveries == NULL || messages == NULL || ns.ptr == NULL || topic.ptr == NULL || group.ptr == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(
+        deliveries != NULL && messages != NULL && ns.ptr != NULL && topic.ptr != NULL && group.ptr != NULL, err);
     *deliveries = (struct kl__deliveries){.next = r->request->deliveries,
         .ns = ns,
         .topic = topic,
@@ -205,9 +204,7 @@ static enum kl_rc send_local_ack_result(
     bool all = op->partition == KL_TOPIC_ALL_PARTITIONS;
     uint32_t first = all ? 0 : op->partition, n = all ? op->topic->options.partitions : 1;
     struct kl__topic_item *items = KL_ARENA_ARRAY(r->request->arena, struct kl__topic_item, n);
-    if (items == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(items != NULL, err);
     for (uint32_t i = 0; i < n; i++) {
         struct kl_topic_position at = {0};
         enum kl_rc rc = kl_topic_position(r->engine->topics, op->topic, first + i, op->group, &at, err);
@@ -341,9 +338,7 @@ static void change_group_in_pool(struct kl__run *r) {
 /* Posts an ACK or PUBLISH to a writer thread as a command. On success, `finish` is called after the commit. */
 static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
     struct kl__topic_stmt *x = KL_ARENA_NEW(r->request->arena, struct kl__topic_stmt);
-    if (x == NULL) {
-        return kl_fail_memory_limit(r->err);
-    }
+    KL_TRY_ALLOC(x != NULL, r->err);
     x->run = r;
     KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &x->topic, r->err));
     x->op = make_op(plan, r->ctx.session, x->topic);

@@ -149,9 +149,7 @@ static enum kl_rc run_in_workspace(
     /* The shards are known only now, because triggers can use both USER and SHARED tables. */
     struct kl__optimistic *b = r->optimistic;
     b->shards = KL_ARENA_ARRAY(&w->drain, struct kl__txn_shard, w->n_own + 1); /* and the metadata shard */
-    if (b->shards == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(b->shards != NULL, err);
     b->n_shards = 0;
     for (uint16_t shard; kl__workspace_shard(ws, b->n_shards, &shard);) {
         b->shards[b->n_shards++].shard = kl__shard(r->engine, shard);
@@ -192,7 +190,7 @@ static void optimistic_done(struct kl__run *r) {
 static void start_optimistic(struct kl__run *r) {
     struct kl__optimistic *b = KL_ARENA_NEW(r->request->arena, struct kl__optimistic);
     if (b == NULL) {
-        fail_write(r, kl_fail_memory_limit(r->err));
+        fail_write(r, kl_fail_memory(r->err));
         return;
     }
     *b = (struct kl__optimistic){.retries_longer = true, .write = run_optimistic, .done = optimistic_done};
@@ -268,9 +266,7 @@ static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_policy_state *
         .bypass_policies = p->policy_filter == NULL,
         .policy_state = g};
     struct kl_source *src;
-    if (row == NULL) {
-        return kl_fail(r->err, KL_E_NOMEM, "out of memory while reading table %s", p->table->qualified.ptr);
-    }
+    KL_TRY_ALLOC(row != NULL, r->err);
     ev->row = row;
     r->write.input_rows = kl__rows_new(r->ctx.charge);
     KL_TRY(kl__open_path(r->engine, &scan, &p->access, ev, NULL, &src, r->err));

@@ -93,9 +93,7 @@ static enum kl_rc read_tail(int fd, const char *path, struct kl_buf *out, struct
     }
     size_t size = KL_MIN((size_t)st.st_size, KL_LOG_FILE_BYTES);
     off_t from = st.st_size - (off_t)size;
-    if (!kl_buf_reserve(out, size + 1)) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(out, size + 1), err);
     ssize_t n = pread(fd, out->data + out->len, size, from);
     if (n < 0) {
         return kl_fail(err, KL_E_IO, "cannot read log file %s: %s", path, strerror(errno));

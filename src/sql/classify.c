@@ -301,9 +301,7 @@ static enum kl_rc classify(struct classifier *c, struct kl_slice stmt, struct kl
     } else if (c->count.len > 0 && !c->out->is_for_all_users) { /* such a write runs once for each user */
         const char *sql = kl_arena_printf(c->arena, "%.*s%.*s%.*s", KL_FMT(between(whole.ptr, stmt.ptr)),
             KL_FMT(kl_buf_view(&c->count)), KL_FMT(between(stmt.ptr + stmt.len, whole.ptr + whole.len)));
-        if (sql == NULL || c->count.failed) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(sql != NULL && !c->count.failed, err);
         c->out->count_sql = kl_slice_str(sql);
     }
     return kl_sql__work(0, err);
@@ -347,7 +345,7 @@ enum kl_rc kl_sql_split_draft(
     bool is_unterminated = rc == KL_E_BATCH_PARSE && err->position > 0;
     if (is_unterminated) { /* one token takes the place of the rest */
         const char *closed = kl_arena_printf(arena, "%.*s,", err->position - 1, script.ptr);
-        rc = closed != NULL ? kl_sql_split(kl_slice_str(closed), arena, &texts, &n, err) : kl_sql__no_memory(err);
+        rc = closed != NULL ? kl_sql_split(kl_slice_str(closed), arena, &texts, &n, err) : kl_fail_memory(err);
     }
     if (rc != KL_OK && rc != KL_E_EMPTY_SQL) {
         return rc;
@@ -355,9 +353,7 @@ enum kl_rc kl_sql_split_draft(
     kl_err_clear(err);
 
     struct kl_sql_class *all = KL_ARENA_ARRAY(arena, struct kl_sql_class, n + 1);
-    if (all == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(all != NULL, err);
     for (size_t i = 0; i < n; i++) {
         size_t offset = texts[i].offset;
         size_t len = is_unterminated && i == n - 1 ? script.len - offset : texts[i].text.len;

@@ -501,7 +501,7 @@ enum kl_rc kl_sql_each_example(
         kl_auto_buf sql = {0};
         forms[i].user = &user;
         put_example(t, operation, forms[i], &sql);
-        KL_TRY(sql.failed ? kl_sql__no_memory(err) : visit(ctx, kl_buf_view(&sql), err));
+        KL_TRY(sql.failed ? kl_fail_memory(err) : visit(ctx, kl_buf_view(&sql), err));
     }
     return KL_OK;
 }
@@ -552,7 +552,7 @@ enum kl_rc kl_sql_each_call_example(
             kl_auto_buf sql = {0};
             kl_buf_puts(&sql, heads[k]);
             put_call(ns, f, &h, chosen, &sql);
-            KL_TRY(sql.failed ? kl_sql__no_memory(err) : visit(ctx, kl_buf_view(&sql), err));
+            KL_TRY(sql.failed ? kl_fail_memory(err) : visit(ctx, kl_buf_view(&sql), err));
         }
     }
     return KL_OK;
@@ -578,9 +578,7 @@ enum kl_rc kl_sql_check_operation(
     kl_arena_init(&arena, 0);
     size_t n = put_example(t, operation, (struct example){0}, &sql);
     struct kl_val *params = KL_ARENA_ARRAY(&arena, struct kl_val, n + 1);
-    if (sql.failed || params == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(!sql.failed && params != NULL, err);
     for (size_t i = 0; i < n; i++) {
         params[i] = kl_val_null(KL_T_NULL);
     }

@@ -85,9 +85,7 @@ static enum kl_rc finish(
     size_t n = plan->n_derived > 0 ? KL_MAX(rows, (size_t)1) : 0;
     if (n > 1 || (n == 1 && spare < plan->n_derived)) {
         struct kl_val *wide = kl_arena_alloc(b->arena, n * width * sizeof(*wide));
-        if (!wide) {
-            return kl_sql__no_memory(b->err);
-        }
+        KL_TRY_ALLOC(wide, b->err);
         for (size_t r = 0; r < n && from > 0; r++) {
             memcpy(wide + r * width, vals + r * from, from * sizeof(*wide));
         }
@@ -117,7 +115,7 @@ static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
     KL_TRY(kl_sql__plain_input(b->stmt, b->params, b->arena, &in, b->err));
     in.declared = !b->ctx->http_options;
     if (b->ctx->inferred && !(in.inferred = KL_ARENA_ARRAY(b->arena, struct kl_inferred, b->params.n + 1))) {
-        return kl_sql__no_memory(b->err);
+        return kl_fail_memory(b->err);
     }
     enum kl_rc rc = kl_sql__bind_query(b->ctx, &in, ret, b->err);
     if (rc != KL_OK && b->err && b->err->position > 0) {
@@ -162,14 +160,14 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
         }
     }
     struct kl_val *vals = KL_ARENA_ARRAY(b->arena, struct kl_val, b->params.n + plan->n_derived + 1);
-    enum kl_rc rc = KL_E_TOO_LARGE;
+    enum kl_rc rc;
     if (vals) {
         if (b->params.n > 0) {
             memcpy(vals, b->params.vals, b->params.n * sizeof(*vals));
         }
         rc = finish(b, plan, vals, b->params.n, plan->n_derived, 0);
     } else {
-        kl_sql__no_memory(b->err);
+        rc = kl_fail_memory(b->err);
     }
     if (rc != KL_OK) {
         kl_plan_unref(plan);
@@ -188,7 +186,7 @@ static enum kl_rc new_fingerprint_plan(
     in.types = types;
     in.declared = !b->ctx->http_options;
     if (b->ctx->inferred && !(in.inferred = KL_ARENA_ARRAY(b->arena, struct kl_inferred, in.n_types + 1))) {
-        return kl_sql__no_memory(b->err);
+        return kl_fail_memory(b->err);
     }
     bool misses_constants = false;
     struct kl_sql_ctx ctx = *b->ctx;
@@ -237,9 +235,7 @@ static enum kl_rc bind_fingerprint(
 /* Replaces the untyped parameters with placeholders, by which they can be found among a fingerprint's values. */
 static enum kl_rc use_placeholders(const struct binding *b, struct kl_fingerprint_input *in) {
     struct kl_val *vals = KL_ARENA_ARRAY(b->arena, struct kl_val, in->n_params + 1);
-    if (vals == NULL) {
-        return kl_sql__no_memory(b->err);
-    }
+    KL_TRY_ALLOC(vals != NULL, b->err);
     for (size_t i = 0; i < in->n_params; i++) {
         vals[i] = b->ctx->inferred[i].id == KL_T_NULL ? kl_sql__placeholder(i + 1) : in->params[i];
     }
@@ -251,9 +247,7 @@ static enum kl_rc use_placeholders(const struct binding *b, struct kl_fingerprin
  * a parameter has become several values of the plan, because its uses together determine its type. */
 static enum kl_rc infer_fingerprint(struct binding *b, const struct kl_fingerprint *fingerprint, bool *ret_new) {
     uint32_t *positions = KL_ARENA_ARRAY(b->arena, uint32_t, b->params.n + 1); /* by parameter number, from 1 */
-    if (positions == NULL) {
-        return kl_sql__no_memory(b->err);
-    }
+    KL_TRY_ALLOC(positions != NULL, b->err);
     for (size_t i = 0; i < fingerprint->n_vals; i++) {
         size_t number = kl_sql__placeholder_number(&fingerprint->vals[i]);
         uint32_t position = (uint32_t)(i % fingerprint->n_values) + 1;
@@ -617,9 +611,7 @@ static enum kl_rc bind_select_into(struct binding *b) {
 
     const char *sql = kl_arena_printf(b->arena, "CREATE %.*s TABLE %.*s AS %.*s %.*s", KL_FMT(persistence),
         (int)(tail.ptr - name), name, KL_FMT(head), KL_FMT(tail));
-    if (sql == NULL) {
-        return kl_sql__no_memory(b->err);
-    }
+    KL_TRY_ALLOC(sql != NULL, b->err);
     b->stmt = kl_slice_str(sql);
     kl_err_clear(b->err);
     enum kl_rc rc = bind_any(b);

@@ -21,9 +21,7 @@
  * error here, because the types of the JSON values may make it valid. If it was a fingerprint, ret->n is then 0. */
 static enum kl_rc infer(const struct kl_typing *t, struct kl_query_input in, struct kl_inference *ret) {
     struct kl_inferred *types = KL_ARENA_ARRAY(t->arena, struct kl_inferred, in.n_types + 1);
-    if (types == NULL) {
-        return kl_sql__no_memory(t->err);
-    }
+    KL_TRY_ALLOC(types != NULL, t->err);
     struct kl_sql_ctx ctx = *t->ctx;
     ctx.live = false;
     ctx.skips_triggers = true;
@@ -33,7 +31,7 @@ static enum kl_rc infer(const struct kl_typing *t, struct kl_query_input in, str
     struct kl_plan *plan = NULL;
     enum kl_rc rc = kl_sql__bind_query(&ctx, &in, &plan, t->err);
     kl_plan_unref(plan);
-    if (rc == KL_E_TOO_LARGE || rc == KL_E_NEEDS_POOL) {
+    if (kl_rc_lacks_memory(rc) || rc == KL_E_NEEDS_POOL) {
         return rc;
     }
     kl_err_clear(t->err);
@@ -205,9 +203,7 @@ static enum kl_rc convert(struct kl_typing *t, struct kl_inferred to, struct kl_
 enum kl_rc kl_sql__type_params(struct kl_typing *t, struct kl_params params, struct kl_params *ret) {
     struct kl_val *vals = KL_ARENA_ARRAY(t->arena, struct kl_val, params.n);
     struct kl_inferred *types = KL_ARENA_ARRAY(t->arena, struct kl_inferred, params.n);
-    if (vals == NULL || types == NULL) {
-        return kl_sql__no_memory(t->err);
-    }
+    KL_TRY_ALLOC(vals != NULL && types != NULL, t->err);
 
     for (size_t i = 0; i < params.n; i++) {
         vals[i] = params.vals[i].flags & KL_VAL_FROM_JSON ? kl_sql__placeholder(i + 1) : params.vals[i];

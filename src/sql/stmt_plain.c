@@ -15,9 +15,7 @@ enum kl_rc kl_sql__plain_key(struct kl_slice prefix, struct kl_slice stmt, struc
         return KL_OK;
     }
     char *key = kl_arena_alloc(arena, prefix.len + 1 + params.n * 5 + stmt.len), *out = key;
-    if (!key) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(key, err);
     memcpy(out, prefix.ptr, prefix.len);
     out += prefix.len;
     *out++ = '\x03'; /* distinguishes this key from fingerprints, which never start with this byte */
@@ -38,9 +36,7 @@ enum kl_rc kl_sql__plain_input(struct kl_slice stmt, struct kl_params params, st
     struct kl_query_input *ret, struct kl_err *err) {
     struct kl_type *types = KL_ARENA_ARRAY(arena, struct kl_type, params.n + 1);
     char *text;
-    if (!types) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(types, err);
     for (size_t i = 0; i < params.n; i++) {
         types[i] = kl_sql__param_type(&params.vals[i]);
     }

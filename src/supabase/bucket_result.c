@@ -131,9 +131,7 @@ enum kl_rc kl_bucket_finish(const struct kl_bucket_request *q, struct kl_bucket_
     }
     struct kl_buf *out = result->out;
     const struct kl_slice rows = out->len > 0 ? kl_arena_dup(q->arena, kl_buf_view(out)) : KL_S("");
-    if (rows.ptr == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(rows.ptr != NULL, err);
     kl_buf_clear(out);
     put_body(q, rows, out);
     return kl_rest__check_size(out, err);

@@ -41,7 +41,7 @@ static void add_value(struct kl_bucket_request *q, struct kl_val v) {
 static enum kl_rc add_buffer(struct kl_bucket_request *q, const struct kl_buf *text, struct kl_err *err) {
     const struct kl_slice copy = text->len > 0 ? kl_arena_dup(q->arena, kl_buf_view(text)) : KL_S("");
     add_text(q, copy);
-    return copy.ptr != NULL && !text->failed ? KL_OK : kl_fail_memory_limit(err);
+    return copy.ptr != NULL && !text->failed ? KL_OK : kl_fail_memory(err);
 }
 
 /* Adds the values of `owner` and `owner_id`. */
@@ -52,7 +52,7 @@ static void add_owner(struct kl_bucket_request *q) {
 
 static enum kl_rc set_sql(struct kl_bucket_request *q, const char *sql, struct kl_err *err) {
     q->sql = kl_slice_str(sql);
-    return sql != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return sql != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 static enum kl_rc fail_option(const char *name, struct kl_err *err) {
@@ -137,9 +137,7 @@ static enum kl_rc add_names(struct kl_bucket_request *q, const char *option, str
         return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" must be an array of at most %d strings", option, NAMES_MAX);
     }
     q->names = KL_ARENA_ARRAY(q->arena, struct kl_slice, (size_t)n + 1);
-    if (q->names == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(q->names != NULL, err);
 
     kl_auto_buf literal = {0};
     kl_buf_putc(&literal, '{');

@@ -84,9 +84,7 @@ static enum kl_rc decode(struct kl_arena *arena, char plus, struct kl_slice *tex
     }
 
     *text = decoded.len > 0 ? kl_arena_dup(arena, kl_buf_view(&decoded)) : KL_S("");
-    if (text->ptr == NULL || decoded.failed) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(text->ptr != NULL && !decoded.failed, err);
     if (!is_valid || !kl_utf8_valid(*text) || memchr(text->ptr, '\0', text->len) != NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the URL is not valid percent-encoded UTF-8");
     }
@@ -192,7 +190,7 @@ enum kl_rc kl_bucket_parse_token(struct kl_bucket_request *q, struct kl_bucket_t
     }
     ret->signature = text;
     q->user = kl_arena_dup(q->arena, kl_buf_view(&user));
-    return q->user.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return q->user.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_bucket_check_token(struct kl_bucket_request *q, const struct kl_bucket_token *t, struct kl_err *err) {

@@ -199,9 +199,7 @@ enum kl_rc kl_phoenix_read_config(
             KL_PHOENIX_BINDINGS_MAX);
     }
     ret->bindings = KL_ARENA_ARRAY(arena, struct kl_phoenix_binding, (size_t)kl_json_length(list) + 1);
-    if (ret->bindings == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(ret->bindings != NULL, err);
     for (struct kl_slice key, value; kl_json_next(&walk, &key, &value);) {
         KL_TRY(read_binding(value, arena, &ret->bindings[ret->n_bindings++], err));
     }

@@ -131,9 +131,7 @@ enum kl_rc kl_rest_translate(const struct kl_rest_request *request, const struct
         .is_write = !is_read && !request->is_call,
         .has_body = true,
         .out = out};
-    if (ret->ns.ptr == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(ret->ns.ptr != NULL, err);
 
     struct kl_rest__translator t = {.request = request, .cat = cat, .arena = arena, .err = err, .result = ret};
     kl_buf_init(&t.sql, SQL_BYTES_MAX);

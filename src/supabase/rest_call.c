@@ -44,9 +44,7 @@ static struct kl_type base_type(const struct kl_rest__translator *t, const char 
 static enum kl_rc read_body(struct kl_rest__translator *t) {
     struct kl_json_walk members;
     t->arguments = KL_ARENA_ARRAY(t->arena, struct kl_rest_param, KL_ROUTINE_ARGUMENTS_MAX + 1);
-    if (t->arguments == NULL) {
-        return kl_fail_memory_limit(t->err);
-    }
+    KL_TRY_ALLOC(t->arguments != NULL, t->err);
     if (!kl_json_walk(&members, t->request->body, true)) {
         return KL_OK;
     }
@@ -143,9 +141,7 @@ static enum kl_rc describe_result(struct kl_rest__translator *t, const struct ca
     }
 
     struct kl_column *cols = KL_ARENA_ARRAY(t->arena, struct kl_column, h->n_outputs + 1);
-    if (cols == NULL) {
-        return kl_fail_memory_limit(t->err);
-    }
+    KL_TRY_ALLOC(cols != NULL, t->err);
     t->root.cols = cols;
     for (size_t i = 0; i < h->n_parameters; i++) {
         const struct kl_function_parameter *p = &h->parameters[i];

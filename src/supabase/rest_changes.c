@@ -12,9 +12,7 @@ static enum kl_rc put_columns(struct kl_rest__translator *t, struct kl_slice nam
         return KL_OK;
     }
     bool *is_selected = KL_ARENA_ARRAY(t->arena, bool, t->root.n_cols + 1);
-    if (is_selected == NULL) {
-        return kl_fail_memory_limit(t->err);
-    }
+    KL_TRY_ALLOC(is_selected != NULL, t->err);
     for (struct kl_slice key, name; kl_json_next(&walk, &key, &name);) {
         const struct kl_column *c;
         if (kl_json_kind(name) != KL_JSON_STRING) {

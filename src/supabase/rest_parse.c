@@ -42,7 +42,7 @@ void *kl_rest__new_node(struct kl_rest__translator *t, size_t size) {
     }
     void *node = kl_arena_alloc(t->arena, size);
     if (node == NULL) {
-        kl_fail_memory_limit(t->err);
+        kl_fail_memory(t->err);
         return NULL;
     }
     return memset(node, 0, size);
@@ -125,9 +125,7 @@ static enum kl_rc parse_quoted(struct parser *p, struct kl_slice *ret) {
     const struct kl_slice quoted = take_bytes(p, quoted_length(p->rest));
     char *text = kl_arena_alloc(p->t->arena, quoted.len);
     size_t n = 0;
-    if (text == NULL) {
-        return kl_fail_memory_limit(p->t->err);
-    }
+    KL_TRY_ALLOC(text != NULL, p->t->err);
     for (size_t i = 1; i + 1 < quoted.len; i++) {
         i += quoted.ptr[i] == '\\';
         text[n++] = quoted.ptr[i];
@@ -215,7 +213,7 @@ static enum kl_rc parse_list(struct parser *p, struct kl_slice *ret) {
     kl_buf_putc(&array, '}');
 
     *ret = kl_arena_dup(p->t->arena, kl_buf_view(&array));
-    return array.failed || ret->ptr == NULL ? kl_fail_memory_limit(p->t->err) : expect_close(p);
+    return array.failed || ret->ptr == NULL ? kl_fail_memory(p->t->err) : expect_close(p);
 }
 
 /* Parses the operand of a filter. Outside a group, that is the rest of the parameter, including any quotes. */
@@ -288,9 +286,7 @@ static enum kl_rc parse_operation(struct parser *p, bool in_group, struct kl_res
 
     if (c->kind == KL_REST__PATTERN) { /* a URL can write % as * */
         c->value = kl_arena_dup(p->t->arena, c->value);
-        if (c->value.ptr == NULL) {
-            return kl_fail_memory_limit(p->t->err);
-        }
+        KL_TRY_ALLOC(c->value.ptr != NULL, p->t->err);
         for (char *star = strchr(c->value.ptr, '*'); star != NULL; star = strchr(star, '*')) {
             *star = '%';
         }
@@ -615,9 +611,7 @@ enum kl_rc kl_rest__parse(struct kl_rest__translator *t) {
     t->root.limit = KL_REST__NO_LIMIT;
     if (r->is_call && r->method != KL_REST_POST) {
         t->arguments = KL_ARENA_ARRAY(t->arena, struct kl_rest_param, r->n_params + 1);
-        if (t->arguments == NULL) {
-            return kl_fail_memory_limit(t->err);
-        }
+        KL_TRY_ALLOC(t->arguments != NULL, t->err);
     }
 
     struct parser select = parser_for(t, "select", KL_S("*"));

@@ -193,9 +193,7 @@ static enum kl_rc expand_star(
             return t->err->rc;
         }
         const struct kl_slice name = kl_arena_dup(t->arena, kl_slice_str(q->cols[i].name)); /* outlives the catalog */
-        if (name.ptr == NULL) {
-            return kl_fail_memory_limit(t->err);
-        }
+        KL_TRY_ALLOC(name.ptr != NULL, t->err);
         *item = (struct kl_rest__item){.next = *at, .kind = KL_REST__FIELD, .key = name, .field.name = name};
         *at = item;
     }

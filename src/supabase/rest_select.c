@@ -39,7 +39,7 @@ static enum kl_rc quote_json_elements(struct kl_rest__translator *t, struct kl_j
     }
     kl_buf_putc(&array, '}');
     *ret = kl_arena_dup(t->arena, kl_buf_view(&array));
-    return array.failed || ret->ptr == NULL ? kl_fail_memory_limit(t->err) : KL_OK;
+    return array.failed || ret->ptr == NULL ? kl_fail_memory(t->err) : KL_OK;
 }
 
 enum kl_rc kl_rest__put_member(struct kl_rest__translator *t, struct kl_slice json, struct kl_type type) {
@@ -375,9 +375,7 @@ static enum kl_rc put_output(
 enum kl_rc kl_rest__put_outputs(struct kl_rest__translator *t) {
     struct kl_slice *keys = KL_ARENA_ARRAY(t->arena, struct kl_slice, count_outputs(&t->root) + 1);
     size_t n = 0;
-    if (keys == NULL) {
-        return kl_fail_memory_limit(t->err);
-    }
+    KL_TRY_ALLOC(keys != NULL, t->err);
     for (const struct kl_rest__item *item = next_output(t->root.items); item != NULL; item = next_output(item->next)) {
         put(t, n > 0 ? ", " : "");
         KL_TRY(put_output(t, &t->root, item));
@@ -403,9 +401,7 @@ enum kl_rc kl_rest__end_statement(struct kl_rest__translator *t) {
     size_t n_params = t->params.len / sizeof(struct kl_val);
     struct kl_val *params = KL_ARENA_ARRAY(t->arena, struct kl_val, n_params + 1);
     const struct kl_slice sql = kl_arena_dup(t->arena, kl_buf_view(&t->sql));
-    if (params == NULL || sql.ptr == NULL) {
-        return kl_fail_memory_limit(t->err);
-    }
+    KL_TRY_ALLOC(params != NULL && sql.ptr != NULL, t->err);
     if (n_params > 0) {
         memcpy(params, t->params.data, t->params.len);
     }

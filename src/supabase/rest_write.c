@@ -41,9 +41,7 @@ static enum kl_rc read_key(struct kl_rest__translator *t, struct row *row, struc
 static enum kl_rc choose_columns(struct kl_rest__translator *t, struct kl_slice first, struct row *row) {
     row->cols = KL_ARENA_ARRAY(t->arena, const struct kl_column *, t->root.n_cols + 1);
     row->values = KL_ARENA_ARRAY(t->arena, struct kl_slice, t->root.n_cols + 1);
-    if (row->cols == NULL || row->values == NULL) {
-        return kl_fail_memory_limit(t->err);
-    }
+    KL_TRY_ALLOC(row->cols != NULL && row->values != NULL, t->err);
 
     for (const struct kl_rest__name *n = t->columns; n != NULL; n = n->next) {
         KL_TRY(add_column(t, n->name, row));

@@ -330,5 +330,5 @@ enum kl_rc kl__sys_gather(struct kl__sys *r, const struct kl_table *t, struct kl
     if (rc == KL_OK && !r->failed && r->n > 0 && t->id == KL_SYS_QUOTAS) { /* plans rely on its order by user_id */
         qsort(r->vals, r->n, r->width * sizeof(*r->vals), by_first_column);
     }
-    return r->failed ? kl_fail(err, KL_E_TOO_LARGE, "%s exceeds the memory limit of a query", t->qualified.ptr) : rc;
+    return r->failed ? kl_fail_memory(err) : rc;
 }

@@ -149,9 +149,7 @@ enum kl_rc kl__system_fetch_remote(struct kl_engine *e, const struct kl_session 
         collect_rows(&g, KL_S(""));
     }
     kl_buf_deinit(&text);
-    if (g.failed) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the rows of all nodes exceed the memory limit of the request");
-    }
+    KL_TRY_ALLOC(!g.failed, err);
     return KL_OK;
 }
 

@@ -37,9 +37,7 @@ enum kl_rc kl__sys_open_local(struct kl__sys *r, const struct kl__system_reader 
         kl__sys_remote_rows(r, t, reader->remote_rows);
     }
     kl_cat_release(r->cat);
-    if (r->failed || rc == KL_E_TOO_LARGE) {
-        return kl_fail(err, KL_E_TOO_LARGE, "%s exceeds the memory limit of a query", t->qualified.ptr);
-    }
+    KL_TRY_ALLOC(!r->failed && rc != KL_E_TOO_LARGE, err);
     KL_TRY(rc);
     KL_ASSERT(r->at == 0);
     *ret = kl__scan_values(r->vals, r->width, r->n, scan->slots, scan->n_slots);

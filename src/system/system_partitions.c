@@ -65,9 +65,7 @@ static enum kl_rc partitions_next(struct kl_source *source, struct kl_val *row, 
         if (t != NULL) {
             KL_TRY(s->put_row(&s->row, t, &scope, err));
         }
-        if (s->row.failed) {
-            return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
-        }
+        KL_TRY_ALLOC(!s->row.failed, err);
     }
     KL_ASSERT(s->row.n == 1 && s->row.at == 0);
     for (size_t i = 0; i < s->n_slots; i++) {

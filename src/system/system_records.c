@@ -224,9 +224,7 @@ static enum kl_rc records_next(struct kl_source *source, struct kl_val *row, str
         s->row.n = s->next_row = 0;
         KL_TRY(next_key(s, err));
         enum kl_rc rc = s->put_row(&s->row, kl_iter_key(s->it), kl_iter_value(s->it), err);
-        if (s->row.failed) {
-            return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
-        }
+        KL_TRY_ALLOC(!s->row.failed, err);
         KL_TRY(rc);
     }
     KL_ASSERT(s->row.at == 0);

@@ -8,18 +8,12 @@
 #define SHORT_BYTES 1024  /* a list up to this size costs about as much to read as to find */
 #define RECHECK_BYTES 256 /* rechecking one document costs about as much as reading this much of a list */
 
-static enum kl_rc fail_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "index search exceeds the memory limit of the query");
-}
-
 /* ---- building a search ---- */
 
 enum kl_rc kl_terms_add_group(struct kl_terms *group, enum kl_terms_op op, struct kl_terms **ret, struct kl_err *err) {
     KL_ASSERT(group->op != KL_TERMS_ONE);
     struct kl_terms *member = KL_ARENA_NEW(group->arena, struct kl_terms);
-    if (member == NULL) {
-        return fail_memory(err);
-    }
+    KL_TRY_ALLOC(member != NULL, err);
     *member = (struct kl_terms){.op = (uint8_t)op, .column = group->column, .arena = group->arena};
     *(group->last != NULL ? &group->last->next : &group->first) = member;
     group->last = *ret = member;
@@ -32,7 +26,7 @@ enum kl_rc kl_terms_add(struct kl_terms *group, struct kl_slice term, enum kl_te
     KL_TRY(kl_terms_add_group(group, KL_TERMS_ONE, &one, err));
     one->part = (uint8_t)part;
     one->term = kl_arena_dup(group->arena, term);
-    return one->term.ptr != NULL ? KL_OK : fail_memory(err);
+    return one->term.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 static enum kl_rc add_node(struct kl_terms *group, const struct kl_text_query *q, uint32_t at, struct kl_err *err) {
@@ -94,9 +88,7 @@ static enum kl_rc unite(const struct search *s, bool counts, struct kl_terms_fou
     }
     size_t i = 0, j = 0, n = 0;
     int64_t *ids = kl_arena_alloc(s->arena, (a->n + b->n) * sizeof(*ids));
-    if (ids == NULL) {
-        return fail_memory(s->err);
-    }
+    KL_TRY_ALLOC(ids != NULL, s->err);
     while (i < a->n && j < b->n) {
         int64_t x = a->ids[i], y = b->ids[j];
         ids[n++] = KL_MIN(x, y);

@@ -80,9 +80,7 @@ static enum kl_rc scan(
     const struct kl_trigram_ctx *c, struct kl_slice rest, const struct kl_slice *escape, struct kl_trigrams *ret) {
     /* Each character completes at most one trigram, and so does the end. */
     struct scanner s = {.sequence.items = kl_arena_alloc(c->arena, (rest.len + 1) * sizeof(uint32_t))};
-    if (s.sequence.items == NULL) {
-        return kl_fail_memory_limit(c->err);
-    }
+    KL_TRY_ALLOC(s.sequence.items != NULL, c->err);
 
     end_word(&s);
     while (rest.len > 0) {
@@ -138,9 +136,7 @@ static enum kl_rc grow(const struct kl_trigram_ctx *c, struct set *s) {
     const struct set old = *s;
     s->bits = KL_MAX(old.bits + 1, (unsigned)FIRST_SLOT_BITS);
     s->slots = KL_ARENA_ARRAY(c->arena, struct slot, (size_t)1 << s->bits);
-    if (s->slots == NULL) {
-        return kl_fail_memory_limit(c->err);
-    }
+    KL_TRY_ALLOC(s->slots != NULL, c->err);
     for (size_t i = 0; old.bits > 0 && i < (size_t)1 << old.bits; i++) {
         struct slot *slot;
         if (is_used(&old.slots[i])) {

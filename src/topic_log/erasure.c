@@ -167,9 +167,7 @@ static enum kl_rc replace_in_topic(struct erasure *e, struct kl_topic *t, struct
             continue;
         }
         const struct kl_slice copy = record.failed ? KL_SLICE_NONE : kl_arena_dup(&e->records, kl_buf_view(&record));
-        if (copy.ptr == NULL) {
-            return kl_fail(err, KL_E_NOMEM, "out of memory");
-        }
+        KL_TRY_ALLOC(copy.ptr != NULL, err);
         e->ops[e->n++] = (struct kl_topic_op){
             .kind = KL_TOPIC_REPLACE, .topic = t, .partition = m.at.partition, .offset = m.at.offset, .value = copy};
         if (e->n == ERASE_MAX || e->records.used >= ERASE_BYTES) {

@@ -182,9 +182,7 @@ enum kl_rc kl_topic_read_event(struct kl_topic_log *ts, const struct kl_topic_cu
     KL_TRY(kl_kv_get(ts->store, NULL, KL_CF_LOG, kl_slice(key.data, key.len), &pinned, err));
     struct kl_slice record = kl_arena_dup(arena, pinned.value), rest;
     kl_pinned_release(&pinned);
-    if (record.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(record.ptr != NULL, err);
 
     struct kl_topic__head head;
     if (kl_topic__head_decode(record, &head, &rest) != KL_OK) {

@@ -364,9 +364,7 @@ static enum kl_rc write_record(void *ctx, const struct kl_op *op, struct kl_err 
 
     scoped_buf message = {.limit = RECORD_BYTES};
     convert_message(l, p, x.partition, x.partition >= t->n_declared, op->value, &message);
-    if (message.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!message.failed, err);
 
     struct partition *to = partition_of(t, x.partition % t->n_declared);
     struct kl_topic__head head;

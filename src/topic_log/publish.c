@@ -250,9 +250,7 @@ enum kl_rc kl_publisher_test(
         }
         struct kl_steps own = kl_steps_brief();
         struct kl_verdicts *v = KL_ARENA_NEW(arena, struct kl_verdicts);
-        if (v == NULL) {
-            return kl_fail(err, KL_E_TOO_LARGE, "the changed rows exceed the memory limit of a single commit");
-        }
+        KL_TRY_ALLOC(v != NULL, err);
         *v = (struct kl_verdicts){.next = c->verdicts, .hash = r->hash, .passes = evaluate(p, r, c, &own)};
         c->verdicts = v;
         KL_TRY(kl_steps_charge(steps, (uint64_t)(KL_BRIEF_STEPS - own.left), err));

@@ -199,9 +199,7 @@ static enum kl_rc commit_cut(struct sweep *w, struct cut cut, const uint64_t *ev
     for (size_t i = 0; i < n; i++) {
         kl_buf_varint(&value, evicted[i]);
     }
-    if (value.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!value.failed, err);
     const struct kl_topic_op op = {.kind = KL_TOPIC_TRIM,
         .topic = w->topic,
         .partition = w->partition,

@@ -226,9 +226,7 @@ static enum kl_rc read_modes(
         struct kl__key_mode *m = KL_ARENA_NEW(arena, struct kl__key_mode);
         bool is_deferred = kl_read_u8(in) != 0;
         const struct kl_slice ns = kl_arena_dup(arena, kl_read_lstr(in)), name = kl_arena_dup(arena, kl_read_lstr(in));
-        if (m == NULL || ns.ptr == NULL || name.ptr == NULL) {
-            return kl_fail_memory_limit(err);
-        }
+        KL_TRY_ALLOC(m != NULL && ns.ptr != NULL && name.ptr != NULL, err);
         m->deferred = is_deferred;
         m->key = name.len > 0 ? (struct kl_qualified){ns.ptr, name.ptr} : (struct kl_qualified){0};
         *ret = m;

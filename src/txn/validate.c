@@ -219,9 +219,7 @@ static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, st
     struct kl_row_view view;
     enum kl_rc rc = kl_table_open_row(p->table, bytes, seq, &view);
     struct kl_val *vals = KL_ARENA_ARRAY(&l->scratch, struct kl_val, p->table->n_cols);
-    if (rc == KL_OK && vals == NULL) {
-        rc = KL_E_NOMEM;
-    }
+    KL_TRY_ALLOC(vals != NULL, err);
     if (rc != KL_OK) {
         return kl_fail(err, rc, "row %lld of table %s cannot be read", (long long)seq, p->table->qualified.ptr);
     }

@@ -125,9 +125,7 @@ static enum kl_rc bind_checks(struct row_check *f, struct kl_err *err) {
     const struct kl_table *t = f->table;
     const struct kl_stored_ctx ctx = {.time = KL_TIME_DEFAULTS, .cat = f->ws->cat};
     f->checks = KL_ARENA_ARRAY(&f->arena, struct kl_expr *, kl_table_n_conditions(t) + 1);
-    if (f->checks == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(f->checks != NULL, err);
     for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
         KL_TRY(kl_sql_bind_table_check(ctx, t, i, &f->arena, &f->checks[i], err));
     }

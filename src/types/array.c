@@ -243,9 +243,7 @@ enum kl_rc kl_array_finish(
     const struct kl_array_shape flat = {.n = b->count > 0, .dims = {{(int32_t)b->count, 1}}};
     shape = shape != NULL && b->count > 0 ? shape : &flat;
     reserve(b, 0);
-    if (b->bytes.failed) {
-        return kl_types__no_budget(err);
-    }
+    KL_TRY_ALLOC(!b->bytes.failed, err);
     for (unsigned i = 0; i < shape->n; i++) {
         if ((int64_t)shape->dims[i].lower + shape->dims[i].length > INT32_MAX) {
             return kl_fail(err, KL_E_TOO_LARGE, "array upper bound must be less than %d", INT32_MAX);

@@ -210,7 +210,7 @@ static enum kl_rc parse_string(const struct kl_types__cast *c, struct kl_val *re
         }
         KL_TRY(parse_json(&p, s, 1));
     } else if ((p.scratch = kl_arena_alloc(c->arena, s.len + 1)) == NULL) {
-        return kl_types__no_budget(c->err);
+        return kl_fail_memory(c->err);
     } else if (is_vector && last != '}') {
         while (p.at < p.end) {
             KL_TRY(parse_element(&p, 1, " "));

@@ -54,9 +54,7 @@ static enum kl_rc parse(
     bool hex = kl_slice_starts_with(text, KL_S("\\x"));
     size_t n = 0;
     char *out = kl_arena_alloc(arena, (hex ? text.len / 2 : text.len) + 1);
-    if (!out) {
-        return kl_types__no_budget(err);
-    }
+    KL_TRY_ALLOC(out, err);
     if (!(hex ? hex_scan(kl_slice_from(text, 2), out, &n) : escape_scan(text, out, &n))) {
         return kl_types__bad_syntax(KL_T_BYTES, text, err);
     }
@@ -110,9 +108,7 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) {
  * ({"0":222,"1":173}) or a Node.js Buffer ({"type":"Buffer","data":[222,173]}). */
 static enum kl_rc from_json(struct kl_slice json, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     char *out = kl_arena_alloc(arena, json.len / 2 + 1); /* each byte takes at least two characters, as in "1,2,3" */
-    if (!out) {
-        return kl_types__no_budget(err);
-    }
+    KL_TRY_ALLOC(out, err);
     bool buffer = kl_json_string_is(kl_json_member(json, KL_S("type")), KL_S("Buffer"));
     struct kl_slice list = buffer ? kl_json_member(json, KL_S("data")) : json, key, item;
     bool object = kl_json_kind(list) == KL_JSON_OBJECT;

@@ -21,9 +21,7 @@ enum kl_rc kl_fields_new(size_t n, struct kl_arena *arena, struct kl_fields **re
         return kl_fail(err, KL_E_TOO_LARGE, "a row can have at most %d fields", KL_RECORD_FIELDS_MAX);
     }
     *ret = kl_arena_calloc(arena, 1, sizeof(**ret) + n * sizeof(struct kl_field));
-    if (*ret == NULL) {
-        return kl_types__no_budget(err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, err);
     (*ret)->n = n;
     return KL_OK;
 }
@@ -122,9 +120,7 @@ enum kl_rc kl_record_build(const struct kl_fields *fields, struct kl_val *vals, 
     }
     KL_TRY(kl_steps_spend(size, err));
     char *space = size < INT32_MAX ? kl_arena_alloc(arena, size) : NULL;
-    if (space == NULL) {
-        return kl_types__no_budget(err);
-    }
+    KL_TRY_ALLOC(space != NULL, err);
 
     struct kl_buf out = kl_buf_on(space, size);
     kl_buf_u8(&out, (uint8_t)(depth + 1));
@@ -290,7 +286,7 @@ enum kl_rc kl_record_key(struct kl_type t, struct kl_arena *arena, struct kl_val
     struct kl_buf out = {.charge = arena->charge};
     enum kl_rc rc = put_key(t, *v, arena, &out, err);
     if (rc == KL_OK) {
-        rc = out.failed ? kl_types__no_budget(err) : kl_types__bytes_of(KL_T_BYTES, kl_buf_view(&out), arena, v, err);
+        rc = out.failed ? kl_fail_memory(err) : kl_types__bytes_of(KL_T_BYTES, kl_buf_view(&out), arena, v, err);
     }
     kl_buf_deinit(&out);
     return rc;

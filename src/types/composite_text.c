@@ -25,9 +25,7 @@ static enum kl_rc parse_fields(const struct kl_types__cast *c, struct kl_val *va
     struct kl_slice s = kl_slice_trim(kl_val_slice(c->v));
     char *unescaped = kl_arena_alloc(c->arena, s.len + 1);
     size_t at = 1;
-    if (unescaped == NULL) {
-        return kl_types__no_budget(c->err);
-    }
+    KL_TRY_ALLOC(unescaped != NULL, c->err);
     if (s.len < 2 || s.ptr[0] != '(') {
         return malformed(c);
     }
@@ -92,9 +90,7 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     }
 
     struct kl_val *vals = KL_ARENA_ARRAY(c->arena, struct kl_val, c->to.fields->n + 1);
-    if (vals == NULL) {
-        return kl_types__no_budget(c->err);
-    }
+    KL_TRY_ALLOC(vals != NULL, c->err);
     KL_TRY(is_text ? parse_fields(c, vals) : cast_fields(c, vals));
     return kl_record_build(c->to.fields, vals, c->arena, ret, c->err);
 }

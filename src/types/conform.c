@@ -158,9 +158,7 @@ static enum kl_rc pad_scalar(const struct operation *o, struct kl_val *v) {
 
     size_t len = v->len + o->type.modifier - characters;
     char *padded = kl_arena_alloc(o->arena, len);
-    if (padded == NULL) {
-        return kl_types__no_budget(o->err);
-    }
+    KL_TRY_ALLOC(padded != NULL, o->err);
     memset(padded, ' ', len);
     if (v->len > 0) {
         memcpy(padded, v->s, v->len);

@@ -70,9 +70,7 @@ static enum kl_rc parse(
             err, KL_E_TYPE, "an embedding must have between 1 and %d dimensions, got %zu", DIMENSIONS_MAX, count);
     }
     float *out = kl_arena_alloc(arena, count * sizeof(float));
-    if (!out) {
-        return kl_types__no_budget(err);
-    }
+    KL_TRY_ALLOC(out, err);
     const char *p = s.ptr + 1, *end = s.ptr + s.len;
     for (size_t i = 0; i < count; i++) {
         struct kl_slice item = element(p, end);
@@ -190,9 +188,7 @@ static enum kl_rc from_binary(
         return kl_types__bad_binary(t.id, err);
     }
     float *out = kl_arena_alloc(arena, n * sizeof(float));
-    if (!out) {
-        return kl_types__no_budget(err);
-    }
+    KL_TRY_ALLOC(out, err);
     for (size_t i = 0; i < n; i++) {
         out[i] = kl_types__read_float(r);
         if (!isfinite(out[i])) {

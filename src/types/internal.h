@@ -18,8 +18,6 @@ enum kl_rc kl_types__bad_range(uint8_t id, struct kl_slice text, struct kl_err *
 enum kl_rc kl_types__bad_binary(uint8_t id, struct kl_err *err);
 /* Sets an error such as "bigint out of range", and returns KL_E_TYPE. */
 enum kl_rc kl_types__out_of_range(uint8_t id, struct kl_err *err);
-/* Reports that a value does not fit in the statement's memory budget, and returns KL_E_TOO_LARGE. */
-enum kl_rc kl_types__no_budget(struct kl_err *err);
 /* Returns true if c is an ASCII digit. */
 static inline bool kl_types__is_digit(char c) { return (unsigned)(c - '0') <= 9; }
 /* Returns true if c is ASCII whitespace. */

@@ -29,13 +29,11 @@ static enum kl_rc put_value(struct writer *w, struct kl_slice json, unsigned dep
 static enum kl_rc unquote(struct writer *w, struct kl_slice quoted, struct kl_slice *ret) {
     enum kl_rc rc = kl_json_unquote(quoted, w->arena, ret, NULL);
     if (rc != KL_E_EXEC) {
-        return rc == KL_OK ? KL_OK : kl_types__no_budget(w->err);
+        return rc == KL_OK ? KL_OK : kl_fail_memory(w->err);
     }
     if (w->is_key) { /* UTF-8 does not use this byte, so this key is unambiguous */
         *ret = kl_arena_dup(w->arena, quoted);
-        if (ret->ptr == NULL) {
-            return kl_types__no_budget(w->err);
-        }
+        KL_TRY_ALLOC(ret->ptr != NULL, w->err);
         *(unsigned char *)ret->ptr = 0xff;
         return KL_OK;
     }
@@ -107,9 +105,7 @@ static enum kl_rc read_members(struct writer *w, struct kl_slice json, struct me
     struct kl_json_walk walk;
     struct kl_slice key, value;
     size_t n = 0;
-    if (members == NULL) {
-        return kl_types__no_budget(w->err);
-    }
+    KL_TRY_ALLOC(members != NULL, w->err);
     for (kl_json_walk(&walk, json, true); kl_json_next(&walk, &key, &value); n++) {
         KL_TRY(kl_steps_charge(w->steps, VALUE_STEPS, w->err));
         KL_TRY(unquote(w, key, &members[n].key));
@@ -305,8 +301,7 @@ static enum kl_rc rewrite(struct writer w, struct kl_slice json, struct kl_val *
     uint8_t type = w.is_key ? KL_T_BYTES : KL_T_JSON;
     enum kl_rc rc = w.is_key ? put_key(&w, json, 0) : put_value(&w, json, 0);
     if (rc == KL_OK) {
-        rc = w.out.failed ? kl_types__no_budget(w.err)
-                          : kl_types__bytes_of(type, kl_buf_view(&w.out), w.arena, ret, w.err);
+        rc = w.out.failed ? kl_fail_memory(w.err) : kl_types__bytes_of(type, kl_buf_view(&w.out), w.arena, ret, w.err);
     }
     kl_buf_deinit(&w.out);
     return rc;

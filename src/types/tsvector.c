@@ -181,7 +181,7 @@ enum kl_rc kl_tsvector_finish(struct kl_tsvector_builder *b, struct kl_buf *out,
     if (b->failed) {
         kl_tsvector_discard(b);
         return b->n < OCCURRENCES_MAX
-                   ? kl_types__no_budget(err)
+                   ? kl_fail_memory(err)
                    : kl_fail(err, KL_E_TOO_LARGE, "tsvector exceeds the limit of %d words", OCCURRENCES_MAX);
     }
     const struct kl_lexeme **runs = kl_xmalloc((b->n + 1) * sizeof(*runs));
@@ -219,7 +219,7 @@ static enum kl_rc finish_value(
     enum kl_rc rc = kl_tsvector_finish(b, &out, err);
     if (rc == KL_OK) {
         rc = out.failed
-                 ? kl_types__no_budget(err)
+                 ? kl_fail_memory(err)
                  : kl_types__bytes_of(KL_T_TSVECTOR, out.len > 0 ? kl_buf_view(&out) : KL_S(""), arena, ret, err);
     }
     kl_buf_deinit(&out);

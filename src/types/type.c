@@ -54,7 +54,3 @@ enum kl_rc kl_types__out_of_range(uint8_t id, struct kl_err *err) {
     enum kl_sqlstate state = is_datetime(id) ? KL_STATE_DATETIME_FIELD_OVERFLOW : KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE;
     return kl_fail_state(err, KL_E_TYPE, state, "%s out of range", kl_type_ops(id)->name);
 }
-
-enum kl_rc kl_types__no_budget(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "the value does not fit in the statement's memory budget");
-}

@@ -171,9 +171,7 @@ enum kl_rc kl_types__cast_formatted(const struct kl_types__cast *c, kl_val_write
     }
     struct kl_slice copy = text.failed ? KL_SLICE_NONE : kl_arena_dup(c->arena, kl_buf_view(&text));
     kl_buf_deinit(&more);
-    if (!copy.ptr) {
-        return kl_types__no_budget(c->err);
-    }
+    KL_TRY_ALLOC(copy.ptr, c->err);
     *ret = kl_val_str(c->to.id, copy);
     return KL_OK;
 }
@@ -216,9 +214,7 @@ enum kl_rc kl_val_cast_in(struct kl_time_settings time, const struct kl_val *v, 
 enum kl_rc kl_types__bytes_of(
     uint8_t id, struct kl_slice bytes, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     struct kl_slice copy = kl_arena_dup(arena, bytes);
-    if (!copy.ptr) {
-        return kl_types__no_budget(err);
-    }
+    KL_TRY_ALLOC(copy.ptr, err);
     *ret = kl_val_str(id, copy);
     return KL_OK;
 }

@@ -1173,6 +1173,8 @@ export interface LiveError {
   sqlstate: string;
   /** A human-readable description of the error. */
   message: string;
+  /** A suggestion for correcting the error. */
+  hint?: string;
   /** With the code `WRONG_GROUP`, the Raft group that owns the data. Subscribe again at `/g/N/v1/ws`. */
   group?: number;
   /**

@@ -243,7 +243,7 @@ export function createConnection(
       shared.retries++;
       redirecting = redirect(shared, undefined, CLOSED_MS);
     } else if (message.type === 'error') {
-      end(shared, new KalamError(message.code, message.message, { sqlstate: message.sqlstate }));
+      end(shared, new KalamError(message.code, message.message, { sqlstate: message.sqlstate, hint: message.hint }));
     } else if (message.type === 'subscription_ack') {
       acknowledge(shared, message);
     } else if (!shared.isRestarting) {

@@ -134,7 +134,8 @@ class AsyncWatch[Model = Row]:
             retryable = message.get("retryable", message["code"] == "WRONG_GROUP")
             if "group" in message:
                 self._prefix = f"/g/{message['group']}"
-            raise KalamError(message["code"], message["message"], message.get("sqlstate"), retryable=retryable)
+            sqlstate, hint = message.get("sqlstate"), message.get("hint")
+            raise KalamError(message["code"], message["message"], sqlstate, hint, retryable=retryable)
         if message["type"] in ("subscription_ack", "initial_data_batch", "change"):
             if self._rows.apply(message):
                 self._failures = 0

@@ -117,9 +117,7 @@ static enum kl_rc write_storages(struct job *j, struct kl_err *err) {
 /* Writes the included namespaces and lists their names in `info`. Fails if there are none. */
 static enum kl_rc write_namespaces(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
     const char **names = KL_ARENA_ARRAY(&j->arena, const char *, kl_cat_n_namespaces(j->at.cat) + 1);
-    if (names == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(names != NULL, err);
     for (size_t i = 0; i < kl_cat_n_namespaces(j->at.cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(j->at.cat, i);
         if (!kl_namespace_is_system(kl_slice_str(ns->name)) && kl__backup_has_namespace(j->subject.ns, ns->name)) {
@@ -260,9 +258,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     }
     info->ids = j->ids =
         KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->at.cat) + kl_cat_n_topics(j->at.cat) + 1);
-    if (j->ids == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(j->ids != NULL, err);
     KL_TRY(write_tables(j, info, err));
     KL_TRY(write_backfills(j, err));
     if (j->records_file != 0) {
@@ -326,7 +322,7 @@ static enum kl_rc read_placements(struct job *j, struct kl_err *err) {
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf json = {0};
     KL_TRY(kl__tag_map_read(j->run.engine->options.store, j->at.snap, &json, err));
     j->info.placements = json.len > 0 ? kl_arena_dup(&j->arena, kl_buf_view(&json)) : KL_S("");
-    return j->info.placements.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return j->info.placements.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Writes this group's files from the snapshot, and releases the snapshot. */

@@ -156,7 +156,7 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     const char *text = kl_arena_printf(d->run->request->arena, "%s %s '%.*s'. Job ID: %s",
         users.len > 0 ? "User" : "Database", backup ? "backup started to" : "restore started from", KL_FMT(shown), id);
     d->run->message = text != NULL ? kl_slice_str(text) : KL_SLICE_NONE;
-    return text != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return text != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Checks the source of RESTORE TABLE, USER or SHARDS, submits the job, and sets the result message. */

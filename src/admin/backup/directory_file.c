@@ -292,9 +292,7 @@ static enum kl_rc append_bytes(struct kl_backup_out *o, struct kl_slice s, struc
 static enum kl_rc end_block(struct kl_backup_out *o, struct kl_err *err) {
     kl_buf_clear(&o->block);
     kl__blocks_encode(&o->key, kl_buf_view(&o->plain), &o->block);
-    if (o->plain.failed || o->block.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!o->plain.failed && !o->block.failed, err);
     kl_buf_clear(&o->plain);
     return append_bytes(o, kl_buf_view(&o->block), err);
 }
@@ -468,9 +466,7 @@ static enum kl_rc read_bytes(struct kl_backup_in *in, size_t n, struct kl_buf *o
     if (n > in->left) {
         return fail_corrupt(in, err);
     }
-    if (!kl_buf_reserve(out, n)) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(out, n), err);
     for (size_t end = out->len + n; out->len < end;) {
         size_t got;
         KL_TRY(read_some(in, out->data + out->len, end - out->len, &got, err));

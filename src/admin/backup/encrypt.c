@@ -69,7 +69,7 @@ static enum kl_rc visit_change(
     const struct kl__change_record *c, kl__visit_owned *visit, void *ctx, struct kl_err *err) {
     kl_secret struct kl_buf record = {0};
     kl__record_encode(c, &record);
-    return record.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : visit(ctx, c->actor, kl_buf_view(&record), err);
+    return record.failed ? kl_fail_memory(err) : visit(ctx, c->actor, kl_buf_view(&record), err);
 }
 
 enum kl_rc kl__backup_change_versions(
@@ -111,9 +111,7 @@ static enum kl_rc put_key_record(struct kl__backup_encryption *x, enum kl__key_r
     kl_buf_u8(&record, (uint8_t)kind);
     kl_buf_lstr(&record, user);
     kl_buf_slice(&record, kl_buf_view(ids));
-    if (record.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!record.failed, err);
     KL_TRY(kl_backup_out_set_key(x->out, kind == KL__KEYS_OF_USER ? &x->key : &x->database_key, err));
     return kl_backup_put(x->out, kl_buf_view(&record), err);
 }

@@ -327,7 +327,7 @@ static enum kl_rc encrypt_records(struct writing *w, const struct kl__log_file *
     scoped_buf text = {0};
     seal_text(w->log->taken_us, file, kl_buf_view(out), &text);
     kl__seal_encode(&database->key, &text, out);
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl__log_encrypt(struct kl__log_encryption *x, struct kl_engine *e, const struct kl__log_file *file,

@@ -324,7 +324,7 @@ static enum kl_rc append_entry(
     }
     r->records_end = next;
     r->read_us = read_us;
-    return r->records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return r->records.failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* Reads the next batch of entries from the cluster's log. Skips empty entries, which are internal to the cluster. */

@@ -31,9 +31,7 @@ static enum kl_rc describe(const struct description *d, struct kl__inherited x, 
     } else {
         kl__inherited_encode(&x, &key, &value);
     }
-    if (key.failed || value.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!key.failed && !value.failed, err);
     return d->visit(d->ctx, kl_buf_view(&key), kl_buf_view(&value), err);
 }
 

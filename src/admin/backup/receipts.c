@@ -170,7 +170,7 @@ static enum kl_rc update_files(struct kl__receipt_writer *w, struct kl_err *err)
         kl_buf_lstr(&records, kl_iter_key(it));
         kl_buf_lstr(&records, kl_iter_value(it));
     }
-    KL_TRY(kl_iter_end(it, records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK, err));
+    KL_TRY(kl_iter_end(it, records.failed ? kl_fail_memory(err) : KL_OK, err));
 
     uint64_t hash = XXH3_64bits(records.data, records.len);
     if (records.len > 0 && (!has_same_schedules || hash != w->receipts_hash)) {

@@ -268,7 +268,7 @@ enum kl_rc kl__backup_submit(
         r.kind = "verify_backup";
         break;
     }
-    enum kl_rc rc = parameters.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : kl__job_submit(e, &r, ret_id, err);
+    enum kl_rc rc = parameters.failed ? kl_fail_memory(err) : kl__job_submit(e, &r, ret_id, err);
     kl_buf_deinit(&parameters);
     free(subject);
     return rc;

@@ -170,9 +170,7 @@ enum kl_rc kl_json_unquote(struct kl_slice quoted, struct kl_arena *arena, struc
         return KL_OK;
     }
     char *storage = kl_arena_alloc(arena, in.len + 1);
-    if (!storage) {
-        return kl_fail(err, KL_E_TOO_LARGE, "JSON string does not fit in the memory budget");
-    }
+    KL_TRY_ALLOC(storage, err);
     struct kl_buf out = kl_buf_on(storage, in.len + 1);
     if (!decode_string(in, &out)) {
         bool has_nul = memmem(in.ptr, in.len, "\\u0000", 6) != NULL;

@@ -419,7 +419,7 @@ static bool decode_sequence(struct decoder *d, struct kl_column *c) {
 static bool decode_user_type(struct decoder *d, struct kl_column *c) {
     struct kl_user_type *e = KL_ARENA_NEW(d->arena, struct kl_user_type);
     enum kl_rc rc = e != NULL ? kl_catalog__user_type_decode(&d->reader, d->arena, e) : KL_E_TOO_LARGE;
-    d->full |= rc == KL_E_TOO_LARGE;
+    d->full |= kl_rc_lacks_memory(rc);
     if (rc != KL_OK) {
         return false;
     }
@@ -817,7 +817,7 @@ static bool decode_key_include(struct decoder *d) {
 
 /* Converts the result of a decoder in another file to the convention of this one. */
 static bool accept_result(struct decoder *d, enum kl_rc rc) {
-    d->full |= rc == KL_E_TOO_LARGE;
+    d->full |= kl_rc_lacks_memory(rc);
     return rc == KL_OK;
 }
 

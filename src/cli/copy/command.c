@@ -107,7 +107,7 @@ static enum kl_rc parse_options(struct command *c, struct kl_slice rest, struct 
     struct kl_plan_copy *how = &c->clauses.common;
     rest = kl_arena_dup(&c->arena, rest);
     KL_TRY(rest.ptr != NULL ? kl_sql_parse_copy_clauses(rest, rest.ptr, &c->arena, &c->clauses, err)
-                            : kl_fail_memory_limit(err));
+                            : kl_fail_memory(err));
     const char *misplaced = misplaced_option(&c->clauses, o->mode);
     if (misplaced != NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "\\copy %s does not support %s",
@@ -160,7 +160,7 @@ static enum kl_rc parse(struct kl_slice line, struct command *c, struct kl_err *
     o->file = is_stdio ? "-" : copy_string(c, kl_slice_str(file));
     o->files = (char *const *)&o->file;
     o->n_files = 1;
-    return o->table != NULL && o->file != NULL ? parse_options(c, rest, err) : kl_fail_memory_limit(err);
+    return o->table != NULL && o->file != NULL ? parse_options(c, rest, err) : kl_fail_memory(err);
 }
 
 /* Parses the arguments of \copy and runs the import or export. Fails if a transaction is open. */

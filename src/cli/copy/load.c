@@ -287,7 +287,7 @@ enum kl_rc kl_load_row(struct kl_load *l, const struct kl_copy_row *row, struct 
         kl_buf_append(&p->faults, row->fault, strlen(row->fault) + 1);
         kl_buf_slice(&p->faults, row->raw);
     }
-    return p->text.failed || p->faults.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return p->text.failed || p->faults.failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl_load_flush(struct kl_load *l, struct kl_err *err) {

@@ -149,9 +149,7 @@ static enum kl_rc read_flush(struct follow *f, const struct kl_op *op, struct kl
         return kl_fail(err, rc, "a segment record of table %s is corrupt", t->qualified.ptr);
     }
     struct kl_flushed *x = KL_ARENA_NEW(&f->writer->scratch, struct kl_flushed);
-    if (x == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(x != NULL, err);
     *x = (struct kl_flushed){.table = t, .user = e->scope.user, .rows = s.rows, .last_seq = last};
     *ret = x;
     return KL_OK;

@@ -157,8 +157,7 @@ enum kl_rc kl__commit_entry(struct kl_engine *e, struct kl_slice entry, struct k
     struct kl_buf copy;
     kl_buf_init(&copy, entry.len + 1);
     kl_buf_slice(&copy, entry);
-    enum kl_rc rc =
-        copy.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : kl_raft_commit(e->cluster, &copy, &committed.at, err);
+    enum kl_rc rc = copy.failed ? kl_fail_memory(err) : kl_raft_commit(e->cluster, &copy, &committed.at, err);
     kl_buf_deinit(&copy);
     if (rc == KL_E_COMMIT_UNKNOWN) {
         e->follows = true; /* as in kl__replicate */

@@ -267,9 +267,7 @@ static enum kl_rc next_entry(struct fetch *f, struct kl__feed_position at, bool 
             return kl_fail(err, KL_E_CORRUPT, "a feed entry is corrupt");
         }
         kl_buf_slice(&f->entry, kl_slice_from(value, PIECE_HEAD_BYTES));
-        if (f->entry.failed) {
-            return kl_fail(err, KL_E_NOMEM, "out of memory");
-        }
+        KL_TRY_ALLOC(!f->entry.failed, err);
         if (value.ptr[0] != 0) {
             return KL_OK;
         }

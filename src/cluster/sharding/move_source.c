@@ -143,9 +143,7 @@ static enum kl_rc freeze_shard(struct kl_engine *e, struct kl_batch *b, void *ct
     }
     KL_TRY(kl__due_encode_scans(e, x->state, err));
     kl__streams_copy(kl__shard(e, x->move.shard)->streams, 0, x->state);
-    if (x->state->failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!x->state->failed, err);
 
     /* A large state takes longer to send, so kl__mover_main waits longer before it requests the abort. */
     e->sharding->layer->moves.transfer_ms = (int64_t)(x->state->len / STATE_BYTES_PER_MS);

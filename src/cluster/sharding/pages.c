@@ -103,7 +103,7 @@ enum kl_rc kl__pages_receive(
         KL_TRY(kl__check_read(&page, err));
         kl_buf_append(ret, page.ptr, (size_t)(page.end - page.ptr));
     }
-    return ret->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return ret->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 void kl__pages_sweep(struct kl_engine *e) {

@@ -41,7 +41,7 @@ static enum kl_rc read_records(struct kl_engine *e, struct kl_batch *b, void *ct
     x->offset = kl__shared_streams_read(e, schema == x->schema ? x->offset : 0, x->seq, &x->bytes);
     x->schema = schema;
     x->position = e->sharding->feed_position;
-    return x->bytes.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return x->bytes.failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl__serve_streams(struct kl__sharding_call *call, struct kl_err *err) {

@@ -209,9 +209,7 @@ static enum kl_rc create_placement(struct change *x, struct kl_batch *b, struct 
     *p = (struct kl_tag_placement){
         .tag = c->tag, .storage_id = c->storage_id, .shards = KL_ARENA_ARRAY(&map->arena, uint16_t, c->n_shards)};
     char *reserved = KL_ARENA_ARRAY(&map->arena, char, KL_TAG_UUID_PREFIX_LEN + 1);
-    if (p->shards == NULL || reserved == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(p->shards != NULL && reserved != NULL, err);
     if (kl__eligible_groups(e, p, -1, (bool[KL_RAFT_GROUPS_MAX]){0}) == 0) {
         REJECT(err, "no active group has the tag \"%s\"", c->tag);
         kl_err_hint(err, "Run CLUSTER ALTER GROUP n SET TAG '%s'.", c->tag);
@@ -292,9 +290,7 @@ static enum kl_rc build_change(struct kl_engine *e, struct kl_batch *b, void *ct
 
 static enum kl_rc run_change(struct change *x, const struct kl_deadline *until, struct kl_err *err) {
     KL_TRY(kl__sharding_change(x->engine, build_change, x, err));
-    if (x->prefixes.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!x->prefixes.failed, err);
 
     /* The task keeps all shards in their groups, so the search cannot miss one. */
     const struct kl__task_request q = {

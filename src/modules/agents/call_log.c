@@ -358,7 +358,7 @@ static enum kl_rc remove_usage(struct log *l, struct kl_err *err) {
             kl_buf_lstr(&keys, kl_iter_key(it));
         }
     }
-    enum kl_rc rc = kl_iter_end(it, keys.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK, err);
+    enum kl_rc rc = kl_iter_end(it, keys.failed ? kl_fail_memory(err) : KL_OK, err);
     for (kl_reader_init(&r, kl_buf_view(&keys)); rc == KL_OK && r.ptr < r.end;) {
         kl_batch_del(l->batch, KL_CF_DEAD, kl_read_lstr(&r));
     }

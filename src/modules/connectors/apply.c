@@ -41,7 +41,7 @@ static bool has_one_change(const struct attempt *a) { return next_boundary(a->ba
 static enum kl_rc save_text(struct attempt *a, struct kl_buf *text, struct kl_slice *ret, struct kl_err *err) {
     *ret = text->failed ? KL_SLICE_NONE : kl_arena_dup(&a->commit.texts, kl_buf_view(text));
     kl_buf_deinit(text);
-    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 static void add_op(struct attempt *a, struct kl_topic_op op) {

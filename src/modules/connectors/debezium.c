@@ -100,9 +100,7 @@ static enum kl_rc decode_bytes(struct kl_slice json, struct kl_arena *arena, str
     bool is_valid = kl_base64_decode(&bytes, json, false);
     *ret = kl_val_str(KL_T_BYTES, kl_arena_dup(arena, kl_buf_view(&bytes)));
     kl_buf_deinit(&bytes);
-    if (ret->s == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "the messages exceed the connector's memory limit");
-    }
+    KL_TRY_ALLOC(ret->s != NULL, err);
     return is_valid ? KL_OK : kl_fail(err, KL_E_TYPE, "value is not valid Base64");
 }
 

@@ -565,7 +565,7 @@ static enum kl_rc find_start(struct kl_kafka_client *client, struct kl_connector
     KL_TRY(rc);
     kl_autofree char *position = encode_position(offsets, n, topic_id, anchor);
     c->position = kl_arena_dup(change->arena, kl_slice_str(position)).ptr;
-    return c->position != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return c->position != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Validates the target and the options. Only CREATE contacts the brokers. */

@@ -110,9 +110,7 @@ enum kl_rc kl_connector_decode(struct kl_slice name, struct kl_slice record, str
     struct kl_connector *ret, struct kl_err *err) {
     struct kl_connector c = {.name = kl_arena_dup(arena, name).ptr};
     struct kl_reader r;
-    if (c.name == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(c.name != NULL, err);
     kl_reader_init(&r, record);
     uint8_t format = kl_read_u8(&r);
     c.state = kl_read_u8(&r);
@@ -156,7 +154,7 @@ static enum kl_rc decode_stored(struct kl_slice name, struct kl_slice record, st
             .state = KL_CONNECTOR_FAILED,
             .error = "the connector's record is corrupt; drop the connector and create it again"};
     }
-    return ret->name != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->name != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_connector_get(

@@ -131,15 +131,10 @@ void kl_connector__rows_free(struct kl_connector__rows *rows) {
     }
 }
 
-static enum kl_rc no_memory(struct kl_err *err) {
-    kl_fail(err, KL_E_NOMEM, "the messages exceed the connector's memory limit");
-    return KL_E_NOMEM;
-}
-
 /* Copies rows->text into the arena. */
 static enum kl_rc save_text(struct kl_connector__rows *rows, struct kl_slice *ret, struct kl_err *err) {
     *ret = rows->text.failed ? KL_SLICE_NONE : kl_arena_dup(rows->arena, kl_buf_view(&rows->text));
-    return ret->ptr != NULL ? KL_OK : no_memory(err);
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* ---- parsing ---- */
@@ -206,9 +201,7 @@ static enum kl_rc mark_partial(struct kl_connector__rows *rows, struct change *c
     enum availability availability, struct kl_err *err) {
     if (change->partial == NULL) {
         change->partial = KL_ARENA_ARRAY(rows->arena, enum availability, rows->table->n_cols);
-        if (change->partial == NULL) {
-            return no_memory(err);
-        }
+        KL_TRY_ALLOC(change->partial != NULL, err);
     }
     change->partial[column] = availability;
     return KL_OK;
@@ -231,9 +224,7 @@ static enum kl_rc parse_value(
     }
 
     struct kl_slice text = kl_arena_dup(rows->arena, cell->text);
-    if (text.ptr == NULL) {
-        return no_memory(err);
-    }
+    KL_TRY_ALLOC(text.ptr != NULL, err);
     if (!rows->is_debezium) {
         return kl_connector__parse_text(text, column->type, rows->arena, &change->values[i], err);
     }
@@ -323,9 +314,7 @@ static enum kl_rc parse_row(struct kl_connector__rows *rows, struct image row, s
         KL_TRY(parse_user(rows, row.object, &change->user, err));
     }
     change->values = KL_ARENA_ARRAY(rows->arena, struct kl_val, table->n_cols);
-    if (change->values == NULL) {
-        return no_memory(err);
-    }
+    KL_TRY_ALLOC(change->values != NULL, err);
     for (size_t i = 0; i < table->n_cols; i++) {
         change->values[i] = (struct kl_val){.null = true, .flags = KL_VAL_ABSENT};
     }
@@ -599,9 +588,7 @@ static enum kl_rc build_statement(struct kl_connector__rows *rows, const struct 
     struct kl_connector_statement *ret, struct kl_err *err) {
     struct builder b = {.table = rows->table, .sql = &rows->text};
     b.params = KL_ARENA_ARRAY(rows->arena, struct kl_val, n * b.table->n_cols + 1);
-    if (b.params == NULL) {
-        return no_memory(err);
-    }
+    KL_TRY_ALLOC(b.params != NULL, err);
 
     kl_buf_clear(b.sql);
     if (b.table->type == KL_TABLE_USER) {
@@ -646,9 +633,7 @@ enum kl_rc kl_connector__rows_finish(
     struct kl_connector__rows *rows, struct kl_connector_statement **ret, size_t *ret_n, struct kl_err *err) {
     *ret = KL_ARENA_ARRAY(rows->arena, struct kl_connector_statement, 2 * rows->n_changes + 1);
     *ret_n = 0;
-    if (*ret == NULL) {
-        return no_memory(err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, err);
     for (size_t i = 0; i < rows->n_changes;) {
         size_t n = 1;
         while (i + n < rows->n_changes && can_join(rows->table, &rows->changes[i], n)) {

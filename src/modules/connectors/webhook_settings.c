@@ -89,9 +89,7 @@ static enum kl_rc parse_headers(
         }
         name = kl_arena_dup(arena, name);
         value = kl_arena_dup(arena, value);
-        if (name.ptr == NULL || value.ptr == NULL) {
-            return kl_fail(err, KL_E_NOMEM, "out of memory");
-        }
+        KL_TRY_ALLOC(name.ptr != NULL && value.ptr != NULL, err);
         KL_TRY(check_header(name, value, err));
         s->headers[s->n_headers++] = (struct kl_curl_header){name.ptr, value.ptr};
     }

@@ -54,9 +54,7 @@ static enum kl_rc check_text(
     const struct kl_column *c, struct kl_durable_progress *p, struct kl_buf *text, struct kl_err *err) {
     size_t len = text->len;
     bool is_utf8 = complete_utf8(text);
-    if (text->failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!text->failed, err);
     if (!is_utf8) {
         return kl_fail(err, KL_E_STREAM_REJECTED, "invalid UTF-8 for column \"%s\"", c->name);
     }

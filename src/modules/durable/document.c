@@ -84,7 +84,7 @@ static enum kl_rc read_from_start(
 static enum kl_rc add_to_buffer(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct kl_buf *out = ctx;
     kl_buf_slice(out, bytes);
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* Fills the page from x->from, or from the start if a snapshot or a restore has removed that offset. */

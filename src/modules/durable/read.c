@@ -48,9 +48,7 @@ static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *e
     struct page *p = ctx;
     struct kl_durable_read *x = p->read;
     kl__durable_join(p->out, bytes, p->is_json, p->at.appends == x->from.appends + 1);
-    if (p->out->failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!p->out->failed, err);
     const struct kl_slice text = kl_slice_from(kl_buf_view(p->out), p->begin);
     uint64_t max_appends = x->page_appends > 0 ? KL_MIN(x->page_appends, (uint64_t)PAGE_APPENDS) : PAGE_APPENDS;
     bool full = text.len >= x->page_bytes || p->at.appends - x->from.appends >= max_appends;
@@ -121,7 +119,7 @@ static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durabl
     if (x->refreshes_ttl && x->writer.len == 0) {
         kl__durable_record_use(in, x->path, s);
     }
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl_durable_read(

@@ -314,7 +314,7 @@ enum kl_rc kl__durable_copy_append(const struct kl__durable_scope *in, struct kl
         s->tail = (struct kl_durable_offset){s->tail.appends + 1, s->tail.bytes + bytes.len, tag};
     }
     kl_buf_deinit(&record);
-    return failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* ---- operations on multiple records ---- */
@@ -332,7 +332,7 @@ static enum kl_rc delete_keys(const struct kl__durable_scope *in, const struct k
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         kl_buf_lstr(&keys, kl_iter_key(it));
     }
-    enum kl_rc rc = kl_iter_end(it, keys.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK, err);
+    enum kl_rc rc = kl_iter_end(it, keys.failed ? kl_fail_memory(err) : KL_OK, err);
     for (kl_reader_init(&r, kl_buf_view(&keys)); rc == KL_OK && r.ptr != r.end;) {
         kl_batch_del(in->batch, family_of(in), kl_read_lstr(&r));
     }

@@ -198,9 +198,7 @@ static enum kl_rc copy_fork_prefix(void *ctx, struct kl_slice bytes, struct kl_e
         }
     }
     f->part = kl_arena_dup(w->scratch, kl_slice_head(bytes, len <= bytes.len ? len : 0));
-    if (f->part.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(f->part.ptr != NULL, err);
     if (is_json && f->part.len > 0) {
         ((char *)f->part.ptr)[f->part.len - 1] = ']';
     }
@@ -465,9 +463,7 @@ static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write
     struct kl_engine *e = l->engine;
     const struct kl_scope scope = kl__durable_scope(e, x->session->user).scope;
     struct command *c = KL_ARENA_NEW(arena, struct command);
-    if (c == NULL) {
-        return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(c != NULL, &x->err);
     KL_TRY(kl_agent_require_scope(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
     *c = (struct command){.write = x,
         .hash = kl__durable_hash(scope.user, kl_slice_str(x->path)),

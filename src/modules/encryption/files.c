@@ -73,7 +73,7 @@ static enum kl_rc decode_item(struct batch *b, struct item *item, bool *ret_is_p
     item->old = (struct kl__stored_file){
         kl_arena_dup(&b->arena, f->storage_id).ptr, kl_arena_dup(&b->arena, f->path).ptr, f->size, f->checksum};
     *ret_is_plain = f->header.len == 0;
-    return item->old.storage_id != NULL && item->old.path != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return item->old.storage_id != NULL && item->old.path != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Counts the iterator's record, or adds it to the batch, if its file is plaintext. */
@@ -83,9 +83,7 @@ static enum kl_rc add_item(struct batch *b, const struct kl_table *table, struct
         .record = kl_arena_dup(&b->arena, kl_iter_value(it)),
         .table = table};
     bool is_wanted = false;
-    if (item.key.ptr == NULL || item.record.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(item.key.ptr != NULL && item.record.ptr != NULL, err);
     KL_TRY(kl_key_parse(item.key, &item.scope, &(uint32_t){0}, &(struct kl_slice){0}));
     KL_TRY(decode_item(b, &item, &is_wanted, err));
     for (size_t i = 0; is_wanted && i < b->n; i++) {
@@ -158,9 +156,7 @@ static enum kl_rc choose_path(struct batch *b, struct item *item, struct kl_err 
             &path, "%.*s/%" PRId64 "-%016" PRIx64, KL_FMT(item->upload.sub), item->upload.id, kl_random_u64());
     }
     item->path = path.failed ? NULL : kl_arena_dup(&b->arena, kl_buf_view(&path)).ptr;
-    if (item->path == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(item->path != NULL, err);
     kl__archive_claim(b->pass->engine, item->old.storage_id, item->path, true);
     return KL_OK;
 }
@@ -276,7 +272,7 @@ static enum kl_rc switch_segment(
     kl__manifest_path(item->old.path, manifest);
     kl__garbage_put(w, s, item->old.storage_id, manifest);
     ++*count;
-    return record.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return record.failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* Points the upload with this id to the item's copy if it has the old path, and increments *count. */
@@ -300,7 +296,7 @@ static enum kl_rc switch_upload(
     kl_file_column_encode(&f, &record);
     kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&key), kl_buf_view(&record));
     ++*count;
-    return record.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return record.failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* Calls switch_upload for the item, and for all uploads that have the same content. */
@@ -316,9 +312,7 @@ static enum kl_rc switch_uploads(struct kl__shard *s, const struct item *item, u
         kl_buf_le64(&ids, (uint64_t)kl_file_column_key_last(kl_iter_key(it)));
     }
     KL_TRY(kl_iter_end(it, KL_OK, err));
-    if (ids.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!ids.failed, err);
     for (kl_reader_init(&r, kl_buf_view(&ids)); r.ptr != r.end;) {
         KL_TRY(switch_upload(s, item, (int64_t)kl_read_le64(&r), count, err));
     }

@@ -81,9 +81,7 @@ static enum kl_rc store_content(
         KL_TRY(kl__owner_key(e, c->scope.user, &key, d->err));
         KL_TRY(kl_staged_encrypt(staged, &key, d->err));
         c->file.header = kl_arena_dup(&d->writer->drain, kl_staged_file(staged)->header);
-        if (c->file.header.ptr == NULL) {
-            return kl_fail_memory_limit(d->err);
-        }
+        KL_TRY_ALLOC(c->file.header.ptr != NULL, d->err);
     }
     c->file.checksum = kl_staged_file(staged)->checksum;
 
@@ -129,9 +127,7 @@ static enum kl_rc new_copy(
     }
 
     struct kl__file_copy *c = KL_ARENA_NEW(&w->drain, struct kl__file_copy);
-    if (c == NULL) {
-        return kl_fail_memory_limit(d->err);
-    }
+    KL_TRY_ALLOC(c != NULL, d->err);
     *c = (struct kl__file_copy){.scope = d->scope, .table = d->table->id, .file = *original};
     struct kl_file_column_record *f = &c->file;
     f->storage_id = kl_slice_str(storage_id);
@@ -142,9 +138,7 @@ static enum kl_rc new_copy(
     struct kl_slice *strings[] = {&c->scope.user, &f->sub, &f->name, &f->mime, &f->storage_id, &f->path, &f->uploader};
     for (size_t i = 0; i < KL_LEN(strings); i++) {
         *strings[i] = strings[i]->len > 0 ? kl_arena_dup(&w->drain, *strings[i]) : KL_S("");
-        if (strings[i]->ptr == NULL) {
-            return kl_fail_memory_limit(d->err);
-        }
+        KL_TRY_ALLOC(strings[i]->ptr != NULL, d->err);
     }
     c->user = d->table->type == KL_TABLE_USER ? c->scope.user : f->uploader;
     *ret = c;
@@ -177,9 +171,7 @@ static enum kl_rc copy_file(struct kl__dml *d, int64_t id) {
     }
 
     kl_file_column_encode(&c->file, &record);
-    if (record.failed) {
-        return kl_fail_memory_limit(d->err);
-    }
+    KL_TRY_ALLOC(!record.failed, d->err);
     kl__garbage_drop(w, d->shard, c->file.storage_id.ptr, c->file.path.ptr);
     kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&key), kl_buf_view(&record));
     kl_file_column_key_due(&key, &d->scope, d->table->id, KL_FILE_COLUMN_DUE_AT_START, id);

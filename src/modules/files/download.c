@@ -89,13 +89,11 @@ static enum kl_rc read_record(struct kl_engine *e, const struct kl_scope *scope,
     }
     struct kl_slice copy = kl_arena_dup(arena, record.value);
     kl_pinned_release(&record);
-    if (copy.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(copy.ptr != NULL, err);
     KL_TRY(kl_file_column_decode(copy, id, ret, err));
     ret->path = kl_arena_dup(arena, ret->path); /* copied so that the strings are NUL-terminated */
     ret->storage_id = kl_arena_dup(arena, ret->storage_id);
-    return ret->path.ptr != NULL && ret->storage_id.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->path.ptr != NULL && ret->storage_id.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 static bool is_dir_name(struct kl_slice sub) {

@@ -77,7 +77,7 @@ static enum kl_rc substitute_references(
     *ret = text.failed || reference.failed ? KL_SLICE_NONE : kl_arena_dup(x->arena, kl_buf_view(&text));
     kl_buf_deinit(&text);
     kl_buf_deinit(&reference);
-    return ret->ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* ---- the table ---- */
@@ -355,9 +355,7 @@ static enum kl_rc reserve_files(
     }
     struct kl_file_column_record *files = KL_ARENA_ARRAY(x->arena, struct kl_file_column_record, x->n_parts);
     x->is_duplicate = KL_ARENA_ARRAY(x->arena, bool, x->n_parts);
-    if (files == NULL || x->is_duplicate == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(files != NULL && x->is_duplicate != NULL, err);
     for (size_t i = 0; i < x->n_parts; i++) {
         if (e->options.user_keys != NULL) {
             struct kl_crypto_key key;

@@ -98,7 +98,7 @@ static enum kl_rc block_change(
         c->obstacle = kl_arena_printf(
             &u->arena, "its cascade to table %s cannot be reverted, because %s", child->qualified.ptr, cause);
     }
-    return c->obstacle != NULL ? KL_OK : kl__undo_out_of_memory(u);
+    return c->obstacle != NULL ? KL_OK : kl_fail_memory(u->err);
 }
 
 /* Blocks a change that has run an action on `child`, if none of that table's rows can be reverted. */
@@ -129,9 +129,7 @@ static enum kl_rc note_returned_key(struct kl__undo *u, struct kl__undo_row *r, 
     KL_TRY(find_acted_key(u, r->undo_table, by, versions, r->moved_to != NULL, &entry));
 
     struct kl_slice key = kl_arena_dup(&u->arena, kl_key_view(&entry.key));
-    if (key.ptr == NULL) {
-        return kl__undo_out_of_memory(u);
-    }
+    KL_TRY_ALLOC(key.ptr != NULL, u->err);
     kl_map_put(&u->returned_keys, key, r);
     for (const struct kl__undo_step *s = r->steps; s != NULL; s = s->next) {
         KL_TRY(check_child_table(u, s->change, by->child));

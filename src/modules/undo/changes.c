@@ -22,13 +22,6 @@ void kl__undo_deinit(struct kl__undo *u) {
     kl_arena_deinit(&u->arena);
 }
 
-enum kl_rc kl__undo_out_of_memory(struct kl__undo *u) {
-    kl_fail(u->err, KL_E_TOO_LARGE, "the changed rows do not fit in memory");
-    kl_err_hint(u->err,
-        "Undo fewer changes at a time, starting with the newest. UNDO ALL BY TOKEN .. SINCE accepts a timestamp.");
-    return KL_E_TOO_LARGE;
-}
-
 enum kl_rc kl__undo_check_stop(struct kl__undo *u) {
     return ++u->n_seen % STOP_EVERY == 0 ? kl_deadline_check(&u->call->ctx->until, u->err) : KL_OK;
 }
@@ -235,9 +228,7 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
         return KL_OK;
     }
     struct kl__undo_table *t = *ret = *at = KL_ARENA_NEW(&u->arena, struct kl__undo_table);
-    if (t == NULL) {
-        return kl__undo_out_of_memory(u);
-    }
+    KL_TRY_ALLOC(t != NULL, u->err);
     t->id = id;
     t->table = kl_cat_table_by_id(u->cat, id);
     if (t->table == NULL) {
@@ -245,9 +236,7 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
         return KL_OK;
     }
     t->a = KL_ARENA_ARRAY(&u->arena, struct kl_val, 2 * (t->table->n_cols + 1));
-    if (t->a == NULL) {
-        return kl__undo_out_of_memory(u);
-    }
+    KL_TRY_ALLOC(t->a != NULL, u->err);
     t->b = t->a + t->table->n_cols + 1;
     t->has_new_columns = kl__undo_has_new_columns(t->table);
     KL_TRY(kl__history_rewritten_at(u->call->engine, u->call->snap, id, &t->rewritten_us, u->err));
@@ -257,7 +246,7 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
     }
     t->skip_reason = kl_arena_dup(&u->arena, kl_slice_str(u->err->msg)).ptr;
     kl_err_clear(u->err);
-    return t->skip_reason != NULL ? KL_OK : kl__undo_out_of_memory(u);
+    return t->skip_reason != NULL ? KL_OK : kl_fail_memory(u->err);
 }
 
 /* ---- rows ---- */
@@ -307,5 +296,5 @@ enum kl_rc kl__undo_json(struct kl__undo *u, const struct kl_table *t, const str
     }
     kl_buf_puts(&u->json, n > 0 ? "}" : "");
     *ret = n > 0 ? kl_arena_dup(arena, kl_buf_view(&u->json)) : KL_SLICE_NONE;
-    return !u->json.failed && (n == 0 || ret->ptr != NULL) ? KL_OK : kl__undo_out_of_memory(u);
+    return !u->json.failed && (n == 0 || ret->ptr != NULL) ? KL_OK : kl_fail_memory(u->err);
 }

@@ -112,8 +112,6 @@ struct kl__undo {
 /* ---- changes.c ---- */
 /* Frees the statement's plans, maps and memory. */
 void kl__undo_deinit(struct kl__undo *u);
-/* Sets an error which reports that the changes do not fit in memory, and returns KL_E_TOO_LARGE. */
-enum kl_rc kl__undo_out_of_memory(struct kl__undo *u);
 /* Checks the deadline and cancellation at regular intervals. Call once for each row. */
 enum kl_rc kl__undo_check_stop(struct kl__undo *u);
 /* Callback that receives one change record, and the history reader of its scope (a user's or the shared data). */

@@ -73,7 +73,7 @@ static enum kl_rc complete(struct kl__undo *u, struct kl__undo_table *t, const s
     kl_buf_clear(&u->writer->row);
     KL_TRY(kl_row_encode(table->layout, &head, t->a, &u->writer->row, u->err));
     v->bytes = kl_arena_dup(arena, kl_buf_view(&u->writer->row));
-    return v->bytes.ptr != NULL ? KL_OK : kl__undo_out_of_memory(u);
+    return v->bytes.ptr != NULL ? KL_OK : kl_fail_memory(u->err);
 }
 
 enum kl_rc kl__undo_bridge_columns(
@@ -89,9 +89,7 @@ enum kl_rc kl__undo_bridge_columns(
 
     struct kl__undo_donor *donor = KL_ARENA_NEW(&u->arena, struct kl__undo_donor);
     next.bytes = kl_arena_dup(&u->arena, next.bytes);
-    if (donor == NULL || next.bytes.ptr == NULL) {
-        return kl__undo_out_of_memory(u);
-    }
+    KL_TRY_ALLOC(donor != NULL && next.bytes.ptr != NULL, u->err);
     *donor = (struct kl__undo_donor){r->donors, next};
     r->donors = donor;
     return KL_OK;

@@ -26,9 +26,7 @@ static enum kl_rc find_triggers(struct kl__undo *u, struct kl__undo_table *t, en
     struct kl__undo_triggers *found = KL_ARENA_NEW(&u->arena, struct kl__undo_triggers);
     name = kl_arena_dup(&u->arena, name);
     event.columns = columns = KL_ARENA_ARRAY(&u->arena, uint16_t, event.n_columns + 1);
-    if (found == NULL || name.ptr == NULL || columns == NULL) {
-        return kl__undo_out_of_memory(u);
-    }
+    KL_TRY_ALLOC(found != NULL && name.ptr != NULL && columns != NULL, u->err);
     memcpy(columns, key + 1, event.n_columns * sizeof(*key));
     *found = (struct kl__undo_triggers){.type = type, .columns = columns, .n_columns = event.n_columns};
     struct kl_sql_budget budget = {.until = u->call->ctx->until};
@@ -67,9 +65,7 @@ static enum kl_rc fire_before_update(struct kl__undo *u, struct kl__undo_row *r,
     bool assigned[KL_ROW_MAX_COLS] = {0}, edited[KL_ROW_MAX_COLS] = {0}, denied[KL_ROW_MAX_COLS] = {0};
     bool fires = r->target.bytes.len == 0;
     struct kl_val *after = KL_ARENA_ARRAY(u->scratch, struct kl_val, t->table->n_cols + 1);
-    if (after == NULL) {
-        return kl__undo_out_of_memory(u);
-    }
+    KL_TRY_ALLOC(after != NULL, u->err);
     KL_TRY(kl__undo_open(u, t, r->after, after));
 
     for (size_t i = 0; i < t->table->n_cols; i++) {
@@ -129,7 +125,7 @@ static enum kl_rc set_target(struct kl__undo *u, struct kl__undo_row *r, struct 
     kl_buf_clear(&u->writer->row);
     KL_TRY(kl_row_encode(d->table->layout, &head, vals, &u->writer->row, u->err));
     r->target.bytes = kl_arena_dup(&u->arena, kl_buf_view(&u->writer->row));
-    return r->target.bytes.ptr != NULL ? KL_OK : kl__undo_out_of_memory(u);
+    return r->target.bytes.ptr != NULL ? KL_OK : kl_fail_memory(u->err);
 }
 
 enum kl_rc kl__undo_fire_before(struct kl__undo *u, struct kl__undo_row *r, bool is_untouched) {

@@ -64,7 +64,7 @@ static enum kl_rc compare_versions(struct kl__undo *u, struct kl__undo_table *t,
 
 static enum kl_rc copy_version(struct kl__undo *u, struct kl__undo_version v, struct kl__undo_version *ret) {
     *ret = (struct kl__undo_version){v.bytes.len > 0 ? kl_arena_dup(&u->arena, v.bytes) : KL_SLICE_NONE, v.seq};
-    return v.bytes.len == 0 || ret->bytes.ptr != NULL ? KL_OK : kl__undo_out_of_memory(u);
+    return v.bytes.len == 0 || ret->bytes.ptr != NULL ? KL_OK : kl_fail_memory(u->err);
 }
 
 /* ---- gather ---- */
@@ -108,9 +108,7 @@ static enum kl_rc find_row(
         return rc;
     }
     struct kl__undo_row *r = *ret = *u->last_row = KL_ARENA_NEW(&u->arena, struct kl__undo_row);
-    if (r == NULL) {
-        return kl__undo_out_of_memory(u);
-    }
+    KL_TRY_ALLOC(r != NULL, u->err);
     u->last_row = &r->next;
     r->undo_table = t;
     if (rc == KL_E_TYPE) {
@@ -120,9 +118,7 @@ static enum kl_rc find_row(
     }
     r->is_pending = true;
     r->identity = kl_arena_dup(&u->arena, kl_key_view(&identity));
-    if (r->identity.ptr == NULL) {
-        return kl__undo_out_of_memory(u);
-    }
+    KL_TRY_ALLOC(r->identity.ptr != NULL, u->err);
     kl_map_put(&t->rows, r->identity, r);
     return kl__undo_json(u, t->table, t->a, true, &u->arena, &r->key);
 }
@@ -137,9 +133,7 @@ static enum kl_rc link_moved(struct kl__undo *u, struct kl__undo_row *r, const s
     struct kl__undo_row *from = kl_map_get(deleted, origin);
     if (is_delete && from == NULL) {
         origin = kl_arena_dup(&u->arena, origin);
-        if (origin.ptr == NULL) {
-            return kl__undo_out_of_memory(u);
-        }
+        KL_TRY_ALLOC(origin.ptr != NULL, u->err);
         kl_map_put(deleted, origin, r);
     } else if (!is_delete && from != NULL) {
         struct kl__undo_row *root = kl__undo_group(from);
@@ -179,9 +173,7 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
         KL_TRY(copy_version(u, before, &r->before));
     }
     struct kl__undo_step *step = KL_ARENA_NEW(&u->arena, struct kl__undo_step);
-    if (step == NULL) {
-        return kl__undo_out_of_memory(u);
-    }
+    KL_TRY_ALLOC(step != NULL, u->err);
     KL_TRY(copy_version(u, after, &r->after));
     *step = (struct kl__undo_step){r->steps, u->change};
     r->steps = step;
@@ -213,9 +205,7 @@ static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h
 
     struct kl__undo_change *change = KL_ARENA_NEW(&u->arena, struct kl__undo_change);
     struct kl__change_table *tables = KL_ARENA_ARRAY(&u->arena, struct kl__change_table, c->n_tables + 1);
-    if (change == NULL || tables == NULL) {
-        return kl__undo_out_of_memory(u);
-    }
+    KL_TRY_ALLOC(change != NULL && tables != NULL, u->err);
     *change = (struct kl__undo_change){.next = u->change,
         .scope = h->scope,
         .record = {.id = c->id,
@@ -630,9 +620,7 @@ static enum kl_rc keep_blocked_changes(struct kl__undo *u, struct kept_changes *
 
         struct kept_change *k = KL_ARENA_NEW(&kept->arena, struct kept_change);
         const char *detail = kl_arena_printf(&kept->arena, "change %lld: %s", id, c->obstacle);
-        if (k == NULL || detail == NULL) {
-            return kl__undo_out_of_memory(u);
-        }
+        KL_TRY_ALLOC(k != NULL && detail != NULL, u->err);
         *k = (struct kept_change){kept->first, id, detail};
         kept->first = k;
         kl_map_put(&kept->by_id, kl_slice(&k->id, sizeof(k->id)), k);
@@ -692,9 +680,7 @@ static enum kl_rc send_outcomes(struct kl__undo *u, const struct kept_changes *k
             const char *reason = t->skip_reason != NULL ? t->skip_reason : "ALTER TABLE has since rewritten all rows";
             const char *detail =
                 kl_arena_printf(&u->arena, "%llu row(s): %s", (unsigned long long)t->n_skipped, reason);
-            if (detail == NULL) {
-                return kl__undo_out_of_memory(u);
-            }
+            KL_TRY_ALLOC(detail != NULL, u->err);
             KL_TRY(send_outcome(u, t->table, KL_SLICE_NONE, "skipped", detail));
             n++;
         }
@@ -759,6 +745,10 @@ enum kl_rc kl__undo(
         kl_arena_reset(&w->scratch);
     }
 
+    if (rc != KL_OK && err->mark == KL_MARK_MEMORY) {
+        kl_err_hint(err,
+            "Undo fewer changes at a time, starting with the newest. UNDO ALL BY TOKEN .. SINCE accepts a timestamp.");
+    }
     kl_map_deinit(&kept.by_id);
     kl_arena_deinit(&kept.arena);
     return rc;

@@ -21,7 +21,7 @@ enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc 
     r->may_retry = true;
     r->skipped = kl_arena_dup(&u->arena, kl_slice_str(u->err->msg)).ptr;
     kl_err_clear(u->err);
-    return r->skipped != NULL ? KL_OK : kl__undo_out_of_memory(u);
+    return r->skipped != NULL ? KL_OK : kl_fail_memory(u->err);
 }
 
 struct kl__undo_row *kl__undo_group(struct kl__undo_row *r) {
@@ -72,9 +72,7 @@ static enum kl_rc check_files(
     if (t->table->has_files && t->rules.read_policy_filter != NULL && r->before.bytes.len > 0) {
         struct kl_val *earlier = KL_ARENA_ARRAY(u->scratch, struct kl_val, t->table->n_cols + 1);
         bool is_visible;
-        if (earlier == NULL) {
-            return kl__undo_out_of_memory(u);
-        }
+        KL_TRY_ALLOC(earlier != NULL, u->err);
         KL_TRY(kl__undo_open(u, t, r->before, earlier));
         KL_TRY(kl__undo_passes(u, t, t->rules.read_policy_filter, earlier, &is_visible));
         t->dml.earlier_vals = is_visible ? earlier : NULL;
@@ -221,9 +219,7 @@ static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, c
         struct kl_arena_mark mark = kl_arena_mark(u->scratch);
         struct lost_value *v = KL_ARENA_NEW(u->scratch, struct lost_value);
         struct kl_val *vals = KL_ARENA_ARRAY(u->scratch, struct kl_val, by->key->n_cols);
-        if (v == NULL || vals == NULL) {
-            return kl__undo_out_of_memory(u);
-        }
+        KL_TRY_ALLOC(v != NULL && vals != NULL, u->err);
         KL_TRY(kl__undo_check_stop(u));
         KL_TRY(kl__undo_open(u, t, r->current, t->a));
         if (r->target.bytes.len > 0) {

@@ -122,7 +122,7 @@ static enum kl_rc read_page(struct kl__writer *w, struct kl_batch *batch, struct
             break;
         }
         ret->keys[ret->n] = kl_arena_dup(&w->scratch, kl_iter_key(it));
-        rc = ret->keys[ret->n++].ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+        rc = ret->keys[ret->n++].ptr != NULL ? KL_OK : kl_fail_memory(err);
     }
     return kl_iter_end(it, rc, err);
 }

@@ -104,9 +104,7 @@ static enum kl_rc compose(struct kl__mailer *m, struct kl_curl_mail *mail, struc
         link = kl_arena_printf(&m->arena, "%s\r\n\r\nOr enter this code within %d minutes. Never share it:\r\n\r\n%s",
             link, KL_MAIL_CODE_MINUTES, code);
     }
-    if (link == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(link != NULL, err);
 
     bool resets = kl_json_kind(kl_json_member(m->message.payload, KL_S("resets_credentials"))) == KL_JSON_TRUE;
     char date[40];
@@ -118,14 +116,14 @@ static enum kl_rc compose(struct kl__mailer *m, struct kl_curl_mail *mail, struc
         "%s%s\r\n\r\n%s\r\n\r\nIf you did not request this, you can ignore this email.\r\n",
         mail->from, mail->to, type->subject, date, (long long)m->message.timestamp_ms,
         (unsigned long long)m->message.offset, strchr(mail->from, '@'), resets ? reset_warning : "", text, link));
-    return mail->message.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return mail->message.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 static enum kl_rc receive_message(void *ctx, const struct kl_message *message, struct kl_err *err) {
     struct kl__mailer *m = ctx;
     m->message = *message;
     m->message.payload = kl_arena_dup(&m->arena, message->payload);
-    return m->message.payload.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return m->message.payload.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Sends the next email that is due, and records the outcome. Returns KL_E_END if there is none. */

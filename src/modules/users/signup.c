@@ -195,9 +195,7 @@ static enum kl_rc check_signup(struct kl__signup *x) {
             return kl__signup_reject(x, KL_E_INVALID_INPUT, "invalid_email", err.msg);
         }
         op->email = kl_email_lower(op->email, op->arena);
-        if (op->email.ptr == NULL) {
-            return kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
-        }
+        KL_TRY_ALLOC(op->email.ptr != NULL, &x->change.cmd.err);
     }
     if (op->metadata.len > 0 && kl__account_metadata_parse(op->metadata, op->arena, &op->metadata, &err) != KL_OK) {
         return kl__signup_reject(x, KL_E_INVALID_INPUT, "invalid_input", err.msg);
@@ -267,7 +265,7 @@ void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op) {
     struct kl__signup *x = KL_ARENA_NEW(op->arena, struct kl__signup);
     op->code = NULL;
     if (x == NULL) {
-        op->rc = kl_fail(&op->err, KL_E_NOMEM, "out of memory");
+        op->rc = kl_fail_memory(&op->err);
         op->done(op);
         return;
     }

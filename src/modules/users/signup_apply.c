@@ -71,9 +71,7 @@ static enum kl_rc find_anonymous(struct kl__signup *x, struct kl__writer *w, str
 static enum kl_rc save_user(struct kl__signup *x, struct kl__writer *w, struct kl_user *u) {
     u->updated_us = x->now_us;
     x->user = kl_arena_dup(x->op->arena, u->id);
-    if (x->user.ptr == NULL) {
-        return kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(x->user.ptr != NULL, &x->change.cmd.err);
     enum kl_rc rc = kl__account_save(&x->change, w, u, x->metadata);
     return rc == KL_E_EXISTS ? kl__signup_reject(x, rc, "user_exists",
                                    "an account with this email address already exists; log in instead")
@@ -204,9 +202,7 @@ static enum kl_rc erase_predecessor(
 
     KL_TRY(check_confirmed(x, KL_LINK_LOSS_DELETED_ACCOUNT));
     const struct kl_slice id = kl_arena_dup(x->op->arena, old.id);
-    if (id.ptr == NULL) {
-        return kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(id.ptr != NULL, &x->change.cmd.err);
     old.email = KL_SLICE_NONE; /* otherwise the erasure would delete the address's tokens, including this one */
     kl_user_put(s->batch, &old);
     kl__erasure_request(w->engine, s->batch, id, &x->erasure);
@@ -248,9 +244,7 @@ static enum kl_rc apply_confirm(struct kl__signup *x, struct kl__writer *w, stru
 static enum kl_rc audit_change(
     struct kl__signup *x, struct kl__writer *w, struct kl__shard *s, const char *action, struct kl_slice user) {
     const char *target = kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(user));
-    if (target == NULL) {
-        return kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(target != NULL, &x->change.cmd.err);
     kl__audit(s->batch, &(struct kl__audit_entry){.actor = is_by_admin(x->op) ? KL_S("service_role") : user,
                             .action = kl_slice_str(action),
                             .target = kl_slice_str(target),
@@ -400,7 +394,7 @@ static enum kl_rc create_for_link(
 
 static enum kl_rc return_user(struct kl__signup *x, const struct kl_user *u) {
     x->user = kl_arena_dup(x->op->arena, u->id);
-    return x->user.ptr != NULL ? KL_OK : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
+    return x->user.ptr != NULL ? KL_OK : kl_fail_memory(&x->change.cmd.err);
 }
 
 /* Lets a magic link or recovery link log in, after expelling any other person who may hold the account. */

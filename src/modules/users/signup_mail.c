@@ -108,7 +108,7 @@ enum kl_rc kl__signup_send_mail(
         describe_mail(x, type, t, kl_buf_view(&token), code.text, &mail);
         const struct kl_topic_op op = {
             .kind = KL_TOPIC_PUBLISH, .topic = topic, .value = kl_buf_view(&mail), .user = t->user};
-        rc = token.failed || mail.failed ? kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory")
+        rc = token.failed || mail.failed ? kl_fail_memory(&x->change.cmd.err)
                                          : kl__topic_add(w, &op, &x->change.cmd.err);
     }
     kl_buf_deinit(&token);
@@ -141,9 +141,8 @@ enum kl_rc kl__signup_select_flow(struct kl__signup *x, struct kl__writer *w, st
 
     op->link.challenge = kl_arena_dup(op->arena, challenge);
     op->link.redirect_to = kl_arena_dup(op->arena, target);
-    return op->link.challenge.ptr != NULL && op->link.redirect_to.ptr != NULL
-               ? KL_OK
-               : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
+    return op->link.challenge.ptr != NULL && op->link.redirect_to.ptr != NULL ? KL_OK
+                                                                              : kl_fail_memory(&x->change.cmd.err);
 }
 
 bool kl__signup_may_reset(const struct kl_user *u) {
@@ -187,7 +186,7 @@ enum kl_rc kl__signup_send_signup_link(struct kl__signup *x, struct kl__writer *
     } else if (hash.len > 0 && x->signup_hashes[0].len == 0) {
         x->signup_hashes[0] = kl_arena_dup(op->arena, hash);
         x->must_compare = true;
-        return x->signup_hashes[0].ptr != NULL ? KL_OK : kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
+        return x->signup_hashes[0].ptr != NULL ? KL_OK : kl_fail_memory(&x->change.cmd.err);
     }
     snprintf(op->future_id, sizeof(op->future_id), "%.*s", KL_FMT(t.user));
 

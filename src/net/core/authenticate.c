@@ -41,9 +41,7 @@ static bool use_cached_token(struct kl_net__loop *l, struct kl_slice token, stru
 static enum kl_rc from_cached(
     const struct kl_cached_session *s, struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
     struct kl_slice user = kl_arena_dup(arena, s->user), claims = kl_arena_dup(arena, s->claims);
-    if (!user.ptr || !claims.ptr) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(user.ptr && claims.ptr, err);
     *ret = (struct kl_net__identity){.user = user, .claims = claims, .grant = s->grant, .expires_s = s->expires_s};
     return KL_OK;
 }

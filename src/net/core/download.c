@@ -41,7 +41,7 @@ static enum kl_rc read_chunk(struct kl_net__download *d) {
         KL_TRY(d->source->read(d, d->at, want, out, &d->request->exec.err));
     }
     d->at += out->len;
-    return out->failed ? KL_E_NOMEM : KL_OK;
+    return out->failed ? kl_fail_memory(&d->request->exec.err) : KL_OK;
 }
 
 static enum kl_rc open_source(struct kl_net__download *d) {

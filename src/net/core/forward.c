@@ -563,8 +563,7 @@ static void forward_to(struct kl_net__request *r, uint16_t group, uint16_t named
     struct kl_net__forward *f = KL_ARENA_NEW(&r->arena, struct kl_net__forward);
     struct kl_err err = {0};
     if (!f) {
-        kl_fail(&err, KL_E_NOMEM, "out of memory");
-        kl_net__respond_failure(r, KL_E_NOMEM, &err);
+        kl_net__respond_failure(r, kl_fail_memory(&err), &err);
         return;
     }
     *f = (struct kl_net__forward){.request = r,

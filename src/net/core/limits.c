@@ -106,7 +106,7 @@ bool kl_net__admit_link(struct kl_net__request *r, struct kl_slice owner) {
     struct kl_err err = {0};
     const char *payer = kl_arena_printf(&r->arena, "links..%.*s", KL_FMT(owner)); /* no user's id contains ".." */
     if (payer == NULL) {
-        return check_admission(r, kl_fail_memory_limit(&err), &err);
+        return check_admission(r, kl_fail_memory(&err), &err);
     }
     if (r->charge.budget == NULL) {
         kl_charge_begin(&r->charge, n->options.budget, kl_slice_str(payer));

@@ -291,9 +291,7 @@ enum kl_rc kl_net__renew_login(struct kl_net__request *r, struct kl_err *err) {
         return KL_OK;
     }
     claims = kl_arena_dup(&r->arena, claims);
-    if (claims.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(claims.ptr != NULL, err);
     r->session.claims = claims;
     return KL_OK;
 }

@@ -361,7 +361,7 @@ enum kl_rc kl_net__body(struct kl_net__request *r, size_t max, struct kl_slice *
         kl_net__gunzip_error(rc, max, err);
     } else {
         *ret = kl_arena_dup(&r->arena, kl_buf_view(&plain));
-        rc = ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+        rc = ret->ptr ? KL_OK : kl_fail_memory(err);
     }
     kl_buf_deinit(&plain);
     return rc;
@@ -379,8 +379,7 @@ enum kl_rc kl_net__read_json(
     }
     KL_TRY(kl_net__body(r, max, &body, err));
     body = kl_net__own_body(r, body);
-    return body.ptr ? kl_msg_read(shape, (char *)body.ptr, body.len, &r->arena, ret, err)
-                    : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return body.ptr ? kl_msg_read(shape, (char *)body.ptr, body.len, &r->arena, ret, err) : kl_fail_memory(err);
 }
 
 void kl_net__request_free_idle(struct kl_net__loop *l) {

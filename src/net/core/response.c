@@ -376,8 +376,8 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
         (r->endpoint->put_error != NULL || kl__has_other_groups(kl_net__engine(r)))) {
         add_header_str(r, "x-kalam-not-leader", "true"); /* not every response has a body with the error code */
     }
-    if (rc == KL_E_NOMEM && r->charge.refused > 0) {
-        rc = kl_charge_error(&r->charge, &err);
+    if (rc == KL_E_NOMEM || err.mark == KL_MARK_MEMORY) {
+        rc = kl_charge_prefer_error(&r->charge, rc, &err);
     }
     rc = kl_net__client_error(r, rc, &err);
     int status = kl_rc_http_status(rc);

@@ -234,9 +234,7 @@ enum kl_rc kl_multipart_feed(struct kl_multipart *m, struct kl_slice bytes, stru
     }
     kl_buf_slice(&m->rest, bytes);
     struct kl_slice in = kl_buf_view(&m->rest);
-    if (m->rest.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!m->rest.failed, err);
     KL_TRY(parse_input(m, &in, err));
     memmove(m->rest.data, in.ptr, in.len);
     m->rest.len = in.len;

@@ -501,7 +501,7 @@ static enum kl_rc build_password_statement(
     }
     OPENSSL_cleanse(sql.data, sql.len);
     kl_buf_deinit(&sql);
-    return part && part->sql.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return part && part->sql.ptr ? KL_OK : kl_fail_memory(err);
 }
 
 /* Parses the request body and runs the password change as the authenticated user. */

@@ -49,7 +49,7 @@ static void read_text(struct kl_feed *f, struct kl_buf *out) {
     } else {
         kl_buf_clear(out);
         kl_buf_slice(out, c->whole);
-        enum kl_rc rc = out->failed ? kl_fail(&err, KL_E_NOMEM, "out of memory") : KL_OK;
+        enum kl_rc rc = out->failed ? kl_fail_memory(&err) : KL_OK;
         f->take(f, true, rc, &err);
     }
 }
@@ -104,7 +104,7 @@ static void run(struct kl_net__request *r) {
     if (!kl_net__check_serving(r) || !kl_net__check_query_rate(r)) {
         return;
     }
-    enum kl_rc rc = c ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+    enum kl_rc rc = c ? KL_OK : kl_fail_memory(&x->err);
     if (c) {
         *c = (struct copying){.feed = {.read = read_text, .stop = stop_text}, .request = r};
         rc = prepare(c, &x->err);

@@ -56,9 +56,7 @@ enum kl_rc kl_net__document_new(struct kl_net__request *r, struct kl_err *err) {
     }
 
     struct kl_net__document *d = kl_net__stream_of(r)->document = KL_ARENA_NEW(&r->arena, struct kl_net__document);
-    if (d == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(d != NULL, err);
     d->request = r;
     d->write.session = &r->session;
     d->write.path = kl_net__stream_of(r)->path;
@@ -176,9 +174,7 @@ static enum kl_rc check_allowed(struct kl_net__request *r, const struct kl_net__
         kl_buf_puts(&sql, " = $2");
     }
     kl_buf_printf(&sql, " WHERE %s = $%d", d->row.key, d->text_column != NULL ? 3 : 2);
-    if (sql.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!sql.failed, err);
     return kl_user_statements_check_text(r->loop->net->options.engine, &r->session, kl_buf_view(&sql), err);
 }
 
@@ -192,7 +188,7 @@ static void update_row(struct kl_net__request *r, const struct kl_document *foun
     } else if (d->attempts++ == ATTEMPTS_MAX) {
         rc = kl_fail(err, KL_E_OVERLOADED, "could not write the document because of concurrent snapshots");
     } else if (!kl_document_row_prepare(&d->row, d->text_column, d->text, &r->arena)) {
-        rc = kl_fail(err, KL_E_NOMEM, "out of memory");
+        rc = kl_fail_memory(err);
     } else {
         rc = check_allowed(r, d, err);
     }
@@ -234,7 +230,7 @@ static enum kl_rc read_text(struct kl_net__document *d, struct kl_err *err) {
     d->text = kl_slice_from(*body, body->len - bytes);
     body->len -= bytes;
     d->text_column = kl_arena_dup(&r->arena, kl_buf_view(&name)).ptr;
-    return d->text_column != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return d->text_column != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Reads and validates the body and the parameters of a write. */

@@ -442,7 +442,7 @@ static void fill_page(struct kl_net__stream_reader *d, bool may_wait) {
     d->rc = kl_durable_read(engine_of(r), &d->read, may_wait, &r->out, &r->exec.err);
     if (d->rc == KL_OK && d->mode == EVENTS) {
         put_events(d);
-        d->rc = r->out.failed ? kl_fail(&r->exec.err, KL_E_NOMEM, "out of memory") : KL_OK;
+        d->rc = r->out.failed ? kl_fail_memory(&r->exec.err) : KL_OK;
     }
 }
 

@@ -36,7 +36,7 @@ void kl_net__stream_find_row(struct kl_net__request *r, int64_t existed_at,
     void (*then)(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err)) {
     struct lookup *l = KL_ARENA_NEW(&r->arena, struct lookup);
     if (l == NULL) {
-        then(r, kl_fail(&r->exec.err, KL_E_NOMEM, "out of memory"), &r->exec.err);
+        then(r, kl_fail_memory(&r->exec.err), &r->exec.err);
         return;
     }
     l->target = (struct kl_durable_write){.session = &r->session, .path = kl_net__stream_of(r)->path};
@@ -55,7 +55,8 @@ void kl_net__stream_find_row(struct kl_net__request *r, int64_t existed_at,
         .ctx = r};
 
     enum kl_rc rc = kl_durable_row_find(r->loop->net->options.engine, &l->target, &r->arena, &l->row);
-    if (rc == KL_E_NOMEM || (rc != KL_OK && !kl_user_statements_restrict(r->loop->net->options.engine, &r->session))) {
+    if (rc != KL_OK && (l->target.err.mark == KL_MARK_MEMORY ||
+                           !kl_user_statements_restrict(r->loop->net->options.engine, &r->session))) {
         then(r, rc, &l->target.err);
     } else if (rc != KL_OK || l->row.select.sql.len == 0) {
         on_selected(&l->select);

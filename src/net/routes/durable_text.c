@@ -30,7 +30,7 @@ enum kl_rc kl_net__stream_path(struct kl_net__request *r, struct kl_slice text, 
             KL_DURABLE_PATH_MAX);
     }
     *ret = kl_arena_dup(&r->arena, kl_buf_view(&path)).ptr;
-    return *ret ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return *ret ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_net__stream_flag(const struct kl_net__request *r, const char *name, bool *ret, struct kl_err *err) {

@@ -44,7 +44,7 @@ static enum kl_rc read_text(
             err, KL_E_INVALID_INPUT, "header \"%s\" must consist of at most %zu ASCII characters", lower_name, max);
     }
     *ret = kl_arena_dup(&r->arena, value);
-    return ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return ret->ptr ? KL_OK : kl_fail_memory(err);
 }
 
 /* Parses a header as a decimal number up to `max`. Leaves *ret unchanged if the header is absent. */
@@ -138,9 +138,7 @@ enum kl_rc kl_net__stream_body(struct kl_net__request *r, struct kl_durable_writ
             "append exceeds the limit of %llu bytes (durable_streams.max_append_bytes)", (unsigned long long)max_bytes);
     }
     r->forward_body = x->body = kl_net__own_body(r, x->body);
-    if (!x->body.ptr) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(x->body.ptr, err);
     return KL_OK;
 }
 
@@ -253,7 +251,8 @@ static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
 static enum kl_rc find_row(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->request;
     enum kl_rc rc = kl_durable_row_find(kl_net__engine(r), &w->write, &r->arena, &w->row);
-    if (rc != KL_OK && rc != KL_E_NOMEM && kl_user_statements_restrict(kl_net__engine(r), &r->session)) {
+    if (rc != KL_OK && w->write.err.mark != KL_MARK_MEMORY &&
+        kl_user_statements_restrict(kl_net__engine(r), &r->session)) {
         /* An invalid target fails like an unlisted one. */
         KL_TRY(kl_user_statements_check_text(
             kl_net__engine(r), &r->session, KL_S("INSERT INTO invalid_stream_target"), &w->write.err));
@@ -494,7 +493,7 @@ static void begin_write(struct kl_net__request *r) {
 
 static void find_messages(struct kl_net__request *r) {
     struct kl_durable_write *x = &kl_net__stream_of(r)->write->write;
-    x->rc = kl_durable_find_messages(x, &r->arena) ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+    x->rc = kl_durable_find_messages(x, &r->arena) ? KL_OK : kl_fail_memory(&x->err);
 }
 
 void kl_net__stream_write(struct kl_net__request *r) {

@@ -52,9 +52,7 @@ static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
 
 static enum kl_rc read_file(
     struct kl_net__download *d, uint64_t offset, size_t length, struct kl_buf *out, struct kl_err *err) {
-    if (!kl_buf_reserve(out, length)) {
-        return KL_E_NOMEM;
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(out, length), err);
     KL_TRY(
         kl_crypto_read_at(export_of(d)->reader, (struct kl_crypto_range){offset, length}, out->data, &out->len, err));
     return out->len > 0 ? KL_OK : KL_E_IO;

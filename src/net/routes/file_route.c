@@ -150,7 +150,7 @@ void kl_net__send_file(struct kl_net__request *r, const struct kl_net__file_resp
     struct kl_err err = {0};
     kl_net__clear_exec(r);
     if (!f) {
-        kl_net__respond_failure(r, kl_fail(&err, KL_E_NOMEM, "out of memory"), &err);
+        kl_net__respond_failure(r, kl_fail_memory(&err), &err);
     } else if (kl_net__check_serving(r)) {
         f->response = *response;
         f->response.address.lacks_global_data = !kl__owns_global_data(kl_net__engine(r)) && r->missing_group >= 0;

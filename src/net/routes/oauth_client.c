@@ -290,7 +290,7 @@ void kl_net__oauth_token(struct kl_net__request *r) {
         return;
     }
     struct exchange *x = KL_ARENA_NEW(&r->arena, struct exchange);
-    enum kl_rc rc = x != NULL ? kl_net__body(r, BODY_MAX, &form, &err) : kl_fail(&err, KL_E_NOMEM, "out of memory");
+    enum kl_rc rc = x != NULL ? kl_net__body(r, BODY_MAX, &form, &err) : kl_fail_memory(&err);
     if (rc != KL_OK) {
         respond_oauth_error(r, 400, "invalid_request", err.msg);
         return;

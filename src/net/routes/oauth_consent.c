@@ -220,7 +220,7 @@ void kl_net__oauth_consent(struct kl_net__request *r) {
     if (!kl_net__check_serving(r)) {
         return;
     }
-    enum kl_rc rc = a != NULL ? kl_net__body(r, BODY_MAX, &form, &err) : kl_fail(&err, KL_E_NOMEM, "out of memory");
+    enum kl_rc rc = a != NULL ? kl_net__body(r, BODY_MAX, &form, &err) : kl_fail_memory(&err);
     if (rc != KL_OK || read_request(r, kl_net__form_value(r, form, "request"), a, &err) != KL_OK) {
         respond_invalid_request(r, &err);
         return;

@@ -113,7 +113,7 @@ void kl_net__submit_signup(struct kl_net__request *r, const struct kl_signup_op 
     }
     struct kl_signup_op *op = KL_ARENA_NEW(&r->arena, struct kl_signup_op);
     if (op == NULL) {
-        kl_net__respond_failure(r, kl_fail(&r->exec.err, KL_E_NOMEM, "out of memory"), &r->exec.err);
+        kl_net__respond_failure(r, kl_fail_memory(&r->exec.err), &r->exec.err);
         return;
     }
     *op = *request;
@@ -264,7 +264,7 @@ static void begin_change(struct kl_net__request *r, struct kl_slice password, co
     struct kl_err *err = &r->exec.err;
     struct kl_user u;
     if (c == NULL) {
-        kl_net__respond_failure(r, kl_fail(err, KL_E_NOMEM, "out of memory"), err);
+        kl_net__respond_failure(r, kl_fail_memory(err), err);
         return;
     }
     *c = *change;

@@ -44,9 +44,7 @@ static enum kl_rc split(struct kl_net__request *r, struct kl_err *err) {
     }
 
     struct kl_msg_script_statement *statements = KL_ARENA_ARRAY(&r->arena, struct kl_msg_script_statement, n + 1);
-    if (statements == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(statements != NULL, err);
     for (size_t i = 0; i < n; i++) {
         statements[i] = to_message(&all[i]);
     }
@@ -78,7 +76,7 @@ static void run(struct kl_net__request *r) {
     if (rc == KL_OK) {
         kl_net__charge(r);
         s->body = kl_net__own_body(r, body);
-        rc = s->body.ptr != NULL ? KL_OK : kl_fail_memory_limit(&r->exec.err);
+        rc = s->body.ptr != NULL ? KL_OK : kl_fail_memory(&r->exec.err);
     }
     if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, &r->exec.err);

@@ -71,9 +71,7 @@ static enum kl_rc put_description(struct kl_exec *x) {
     struct kl_sink_col *params = KL_ARENA_ARRAY(x->arena, struct kl_sink_col, d->n_params + 1);
     for (size_t i = 0; i < d->n_params; i++) {
         const char *name = params != NULL ? kl_arena_printf(x->arena, "$%zu", i + 1) : NULL;
-        if (name == NULL) {
-            return kl_fail_memory_limit(&x->err);
-        }
+        KL_TRY_ALLOC(name != NULL, &x->err);
         params[i] = (struct kl_sink_col){.name = kl_slice_str(name), .type = d->params[i]};
     }
     KL_TRY(x->sink->begin(x->sink, params, d->n_params, &x->err));
@@ -194,9 +192,7 @@ enum kl_rc kl_net__use_namespace(struct kl_net__request *r, struct kl_slice ns, 
         return kl_fail(err, KL_E_INVALID_INPUT, "namespace_id is longer than %d bytes", NS_MAX);
     }
     struct kl_slice folded = kl_arena_dup(&r->arena, ns);
-    if (!folded.ptr) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(folded.ptr, err);
     for (size_t i = 0; i < folded.len; i++) {
         char *c = (char *)folded.ptr + i;
         *c = *c >= 'A' && *c <= 'Z' ? (char)(*c + 32) : *c;
@@ -210,15 +206,13 @@ static enum kl_rc set_sql_text(struct kl_net__request *r, struct kl_slice body, 
         return kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: Content-Type must be application/json");
     }
     state_of(r)->text = kl_net__own_body(r, body);
-    return state_of(r)->text.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return state_of(r)->text.ptr ? KL_OK : kl_fail_memory(err);
 }
 
 static void parse_body(struct kl_net__request *r) {
     struct sql_state *s = state_of(r);
     r->exec.rc = kl_msg_read_sql_request((char *)s->text.ptr, s->text.len, &r->arena, &s->body, &r->exec.err);
-    if (r->exec.rc != KL_OK && r->charge.refused > 0) { /* the parser cannot tell that the body may be valid */
-        r->exec.rc = kl_charge_error(&r->charge, &r->exec.err);
-    }
+    r->exec.rc = kl_charge_prefer_error(&r->charge, r->exec.rc, &r->exec.err); /* the body may be valid */
     s->body.key_optional &= r->headers.idempotency_key.ptr != NULL; /* an absent key is not reported as ignored */
 }
 
@@ -227,9 +221,7 @@ static enum kl_rc set_statements(struct kl_net__request *r, const struct kl_msg_
     struct kl_exec *x = &r->exec;
     size_t n = KL_MAX(body->n_statements, 1u);
     struct kl_exec_part *parts = KL_ARENA_ARRAY(&r->arena, struct kl_exec_part, n);
-    if (!parts) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(parts, err);
     parts[0] = (struct kl_exec_part){body->sql, body->params.vals, body->params.n};
     for (size_t i = 0; i < body->n_statements; i++) {
         const struct kl_msg_sql_statement *s = &body->statements[i];
@@ -242,9 +234,7 @@ static enum kl_rc set_statements(struct kl_net__request *r, const struct kl_msg_
     x->transaction_id = body->transaction_id;
     x->must_be_repeatable = body->read_only;
     if (body->describe.ptr != NULL) {
-        if ((x->describe = KL_ARENA_NEW(&r->arena, struct kl_description)) == NULL) {
-            return kl_fail(err, KL_E_NOMEM, "out of memory");
-        }
+        KL_TRY_ALLOC((x->describe = KL_ARENA_NEW(&r->arena, struct kl_description)) != NULL, err);
         *x->describe = (struct kl_description){0};
     }
     return KL_OK;
@@ -359,7 +349,7 @@ static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
     r->exec.idempotency_key = kl_arena_dup(&r->arena, key);
     r->exec.get_response = get_results;
     r->exec.set_response = replay_results;
-    return r->exec.idempotency_key.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return r->exec.idempotency_key.ptr ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err) {

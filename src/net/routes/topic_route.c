@@ -172,9 +172,7 @@ static enum kl_rc read_consume(struct kl_net__request *r, struct kl_topic_reques
     KL_TRY(kl_net__read_topic_start(m.start, x, err));
     if (x->group.len > 0) {
         state_of(r)->deliveries = KL_ARENA_ARRAY(&r->arena, struct kl_delivery, x->limit);
-        if (!state_of(r)->deliveries) {
-            return kl_fail(err, KL_E_NOMEM, "out of memory");
-        }
+        KL_TRY_ALLOC(state_of(r)->deliveries, err);
     }
     kl_msg_put_consume_response(&r->out, NULL);
     return KL_OK;
@@ -225,7 +223,7 @@ static enum kl_rc read_renew(struct kl_net__request *r, struct kl_topic_request 
         x->held[i].partition = (uint32_t)KL_MIN(m.messages[i].partition_id.value, INT32_MAX);
         x->held[i].offset = (uint64_t)m.messages[i].offset.value;
     }
-    return x->held ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return x->held ? KL_OK : kl_fail_memory(err);
 }
 
 static enum kl_rc read_publish(struct kl_net__request *r, struct kl_topic_request *x, struct kl_err *err) {

@@ -67,9 +67,7 @@ static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart
         u->files = KL_ARENA_ARRAY(&u->http_request->arena, struct kl_file_part, rules->max_files);
     }
     u->form.declared_type = h->type.len > 0 ? kl_arena_dup(&u->http_request->arena, h->type) : KL_S("");
-    if (!u->files || !u->form.declared_type.ptr) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(u->files && u->form.declared_type.ptr, err);
 
     if (u->form.file_name.len > 0) {
         u->name = KL_S("file");
@@ -104,9 +102,7 @@ static enum kl_rc begin_part(void *ctx, const struct kl_multipart_head *h, struc
     struct kl_net__upload *u = ctx;
     kl_buf_clear(&u->text);
     u->name = h->name.len > 0 ? kl_arena_dup(&u->http_request->arena, h->name) : KL_S("");
-    if (!u->name.ptr) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(u->name.ptr, err);
     if (!kl_utf8_valid(u->name)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: not valid UTF-8");
     }
@@ -138,7 +134,7 @@ static enum kl_rc add_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err
     }
     kl_buf_slice(&u->text, bytes);
     if (u->text.failed && u->http_request->charge.refused > 0) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
+        return kl_fail_memory(err);
     }
     if (u->text.failed) {
         return kl_fail(
@@ -160,9 +156,7 @@ static enum kl_rc end_part(void *ctx, struct kl_err *err) {
         return KL_OK;
     }
     struct kl_slice copy = kl_arena_dup(&u->http_request->arena, kl_buf_view(&u->text));
-    if (!copy.ptr) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(copy.ptr, err);
     if (!kl_utf8_valid(copy)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: not valid UTF-8");
     }
@@ -356,9 +350,7 @@ static enum kl_rc begin(struct kl_net__upload *u, struct kl_slice body, struct k
         kl_buf_slice(&u->piece, body);
     }
     kl_charge_begin(&u->staged, u->http_request->loop->net->staging, u->http_request->session.user);
-    if (u->piece.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!u->piece.failed, err);
     u->is_raw = !kl_media_type_is(type, "multipart/form-data");
     return u->is_raw ? KL_OK : kl_multipart_init(&u->parser, kl_header_param(type, "boundary"), &ops, u, err);
 }
@@ -367,7 +359,7 @@ void kl_net__receive_form(struct kl_net__request *r, const struct kl_net__form *
     struct kl_net__upload *u = KL_ARENA_NEW(&r->arena, struct kl_net__upload);
     struct kl_exec *x = &r->exec;
     if (!u) {
-        kl_net__respond_failure(r, kl_fail(&x->err, KL_E_NOMEM, "out of memory"), &x->err);
+        kl_net__respond_failure(r, kl_fail_memory(&x->err), &x->err);
         return;
     }
     u->http_request = r;

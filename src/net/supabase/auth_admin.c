@@ -67,7 +67,7 @@ static void ignore_message(struct kl_sink *s, uint64_t n_rows, struct kl_slice m
 static struct statements *new_statements(struct kl_net__request *r, size_t per_page) {
     struct statements *s = kl_arena_alloc(&r->arena, sizeof(*s) + per_page * sizeof(s->ids[0]));
     if (s == NULL) {
-        kl_net__account_check(r, KL_E_NOMEM);
+        kl_net__account_check(r, kl_fail_memory(&r->exec.err));
         return NULL;
     }
     *s = (struct statements){.sink = {begin_result, keep_row, end_result, ignore_message}, .per_page = per_page};

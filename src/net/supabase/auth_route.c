@@ -76,7 +76,7 @@ static bool read_body(struct kl_net__request *r) {
     }
     a->body = body.len > 0 ? kl_net__own_body(r, body) : KL_S("{}");
     if (a->body.ptr == NULL) {
-        return kl_net__account_check(r, KL_E_NOMEM);
+        return kl_net__account_check(r, kl_fail_memory(&r->exec.err));
     }
     struct kl_json_walk members;
     if (!kl_json_is_document(a->body) || !kl_json_walk(&members, a->body, true)) {

@@ -96,7 +96,7 @@ static void redirect_with_code(struct kl_net__request *r, struct kl_oauth_code c
     kl_auto_buf query = {0};
     code.challenge = challenge_of(r, code.challenge);
     if (code.challenge.ptr == NULL) {
-        kl_net__account_check(r, KL_E_NOMEM);
+        kl_net__account_check(r, kl_fail_memory(&r->exec.err));
         return;
     }
 
@@ -227,7 +227,7 @@ void kl_net__account_pkce_grant(struct kl_net__request *r) {
     struct kl_token_claims *claims = KL_ARENA_NEW(&r->arena, struct kl_token_claims);
     const struct kl_slice verifier = kl_net__account_text(r, "code_verifier"), challenge = challenge_of(r, verifier);
     if (x == NULL || claims == NULL || challenge.ptr == NULL) {
-        kl_net__account_check(r, KL_E_NOMEM);
+        kl_net__account_check(r, kl_fail_memory(&r->exec.err));
     } else if (!kl_oauth_code_open(&keys, kl_net__account_text(r, "auth_code"), &r->arena, code)) {
         reject_code(r);
     } else if (code->expires_s < kl_clock_wall_us() / KL_US_PER_SEC) {
@@ -278,7 +278,7 @@ void kl_net__account_logout(struct kl_net__request *r) {
     const struct kl_net__identity *caller = &kl_net__account(r)->caller;
     struct kl_token_claims *claims = KL_ARENA_NEW(&r->arena, struct kl_token_claims);
     if (claims == NULL) {
-        kl_net__account_check(r, KL_E_NOMEM);
+        kl_net__account_check(r, kl_fail_memory(&r->exec.err));
         return;
     }
     *claims = (struct kl_token_claims){.subject = caller->user, .expires_s = caller->expires_s};

@@ -204,9 +204,7 @@ static enum kl_rc translate_upload(
     q->upload.metadata = values[METADATA].len > 0 ? values[METADATA] : q->upload.metadata;
     if (values[CACHE_SECONDS].len > 0) {
         const char *text = kl_arena_printf(&r->arena, "max-age=%.*s", KL_FMT(values[CACHE_SECONDS]));
-        if (text == NULL) {
-            return kl_fail_memory_limit(err);
-        }
+        KL_TRY_ALLOC(text != NULL, err);
         q->upload.cache_control = kl_slice_str(text);
     }
 
@@ -227,7 +225,7 @@ static enum kl_rc read_upload_options(struct kl_net__request *r, struct kl_bucke
     q->upload.metadata = metadata.len > 0 ? kl_arena_dup(&r->arena, kl_buf_view(&metadata)) : KL_S("");
     q->upload.cache_control = kl_net__header(r, "cache-control");
     q->limits = kl_arena_dup(&r->arena, kl_buf_view(&r->out));
-    return q->limits.ptr != NULL && q->upload.metadata.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return q->limits.ptr != NULL && q->upload.metadata.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Starts to receive the file, with the smaller of the server's and the bucket's size limits. */

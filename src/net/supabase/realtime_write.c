@@ -78,7 +78,7 @@ static void execute(struct kl_net__request *r,
     struct kl_slice body = KL_SLICE_NONE;
     kl_net__clear_exec(r);
     struct statements *s = KL_ARENA_NEW(&r->arena, struct statements);
-    x->rc = s != NULL ? kl_net__body(r, KL_NET__SHORT_BODY, &body, &x->err) : kl_fail_memory_limit(&x->err);
+    x->rc = s != NULL ? kl_net__body(r, KL_NET__SHORT_BODY, &body, &x->err) : kl_fail_memory(&x->err);
     if (x->rc != KL_OK || (x->rc = read(r, body, s, &x->err)) != KL_OK) {
         respond(r);
         return;
@@ -175,9 +175,7 @@ static enum kl_rc add_broadcast(struct rows *rows, struct kl_arena *arena, struc
     const char *message = kl_arena_printf(arena, "{\"type\":\"broadcast\",\"event\":%.*s,\"payload\":%.*s}",
         KL_FMT(event), KL_FMT(payload.len > 0 ? payload : KL_S("{}")));
     rows->sql = kl_arena_printf(arena, "%s%s($1, $%zu, $%zu)", rows->sql, n > 1 ? ", " : "", n + 1, n + 2);
-    if (message == NULL || rows->sql == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(message != NULL && rows->sql != NULL, err);
     rows->params[rows->n_params++] = kl_val_text(topic);
     rows->params[rows->n_params++] = kl_val_text(kl_slice_str(message));
     return kl_phoenix_check_broadcast(kl_slice_str(message), err);
@@ -228,9 +226,7 @@ static enum kl_rc read_broadcasts(
     }
     const char *sender =
         kl_arena_printf(&r->arena, KL_NET__SENDER_FORMAT, kl_net__caller_id(r->loop->net, &r->session, &r->ip));
-    if (sender == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(sender != NULL, err);
 
     const struct kl_slice option = kl_query_get(r->query, "private");
     bool is_private = option.ptr != NULL && !kl_slice_eq_str(option, "false");
@@ -247,7 +243,7 @@ static enum kl_rc read_broadcasts(
                           : kl_arena_printf(&r->arena, INSERT_BROADCASTS "%s", rows.sql);
     *(is_private ? &ret->as_caller : &ret->as_server) =
         (struct kl_exec_part){kl_slice_str(sql), rows.params, rows.n_params};
-    return sql != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return sql != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 static void broadcast(struct kl_net__request *r) {

@@ -23,9 +23,7 @@ struct rest {
 /* Percent-decodes a part of the URL into the request's arena. */
 static enum kl_rc decode(struct kl_net__request *r, struct kl_slice text, struct kl_slice *ret, struct kl_err *err) {
     char *storage = kl_arena_alloc(&r->arena, text.len + 1);
-    if (storage == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(storage != NULL, err);
     struct kl_buf decoded = kl_buf_on(storage, text.len + 1);
     if (!kl_percent_decode(text, &decoded) || !kl_utf8_valid(kl_buf_view(&decoded)) ||
         memchr(storage, '\0', decoded.len) != NULL) {
@@ -45,9 +43,7 @@ static enum kl_rc read_params(struct kl_net__request *r, struct kl_rest_request 
         return kl_rest_fail(err, KL_REST_SYNTAX, "the URL has more than %d parameters", PARAMS_MAX);
     }
     struct kl_rest_param *params = KL_ARENA_ARRAY(&r->arena, struct kl_rest_param, n);
-    if (params == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(params != NULL, err);
 
     ret->params = params;
     for (struct kl_slice rest = r->query; rest.len > 0;) {
@@ -72,9 +68,7 @@ static enum kl_rc read_list(struct kl_net__request *r, struct kl_slice name, str
         }
         *ret = ret->len == 0 ? h->value
                              : kl_slice_str(kl_arena_printf(&r->arena, "%.*s,%.*s", KL_FMT(*ret), KL_FMT(h->value)));
-        if (ret->ptr == NULL) {
-            return kl_fail_memory_limit(err);
-        }
+        KL_TRY_ALLOC(ret->ptr != NULL, err);
     }
     return KL_OK;
 }

@@ -328,9 +328,7 @@ enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
         kl__run_end_open(r);
     }
     x->session.ns = kl_arena_dup(x->arena, r->stmts[r->n_final].session.ns); /* a later USE will run again */
-    if (x->session.ns.ptr == NULL) {
-        return kl_fail_memory_limit(r->err);
-    }
+    KL_TRY_ALLOC(x->session.ns.ptr != NULL, r->err);
     KL_TRY(kl__settings_forward(r));
     x->statement = r->stmts[r->n_final].number - 1;
     return rc;

@@ -182,7 +182,7 @@ static enum kl_rc acquire_file(struct rewrite *w, const struct kl__partition *p,
     *ret = kl_arena_printf(w->in->arena, "%s", path);
     if (f == NULL || *ret == NULL) {
         kl__segment_file_done(p->engine, path);
-        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
+        return kl_fail_memory(err);
     }
     *f = (struct kl__direct_file){.next = w->direct->files, .path = *ret};
     w->direct->files = f;
@@ -283,9 +283,7 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
         return KL_OK;
     }
     const char **files = KL_ARENA_ARRAY(w->in->arena, const char *, n_files + 1);
-    if (files == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
-    }
+    KL_TRY_ALLOC(files != NULL, err);
     if (!decrypt_files(w, &p, list, n_files, files)) {
         return KL_OK;
     }
@@ -306,7 +304,7 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
     w->any = true;
     enum kl_rc rc = KL_OK;
     if (text.failed || w->relation[n].ptr == NULL) {
-        rc = kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
+        rc = kl_fail_memory(err);
     }
     kl_buf_deinit(&text);
     return rc;
@@ -367,5 +365,5 @@ enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret,
     ret->files_hash = XXH3_64bits_withSeed(text.data, text.len, w.hash);
     bool ok = !text.failed && ret->sql.ptr != NULL;
     kl_buf_deinit(&text);
-    return ok ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
+    return ok ? KL_OK : kl_fail_memory(err);
 }

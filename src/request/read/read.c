@@ -456,9 +456,7 @@ static enum kl_rc duck_open(
     }
     const struct kl_plan_scan *ps = &d->bound->plan->duck->scans[n];
     int16_t *slots = KL_ARENA_ARRAY(d->arena, int16_t, n_needed + 1);
-    if (slots == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
-    }
+    KL_TRY_ALLOC(slots != NULL, err);
     for (size_t i = 0; i < n_needed; i++) {
         slots[i] = ps->slots[needed[i]];
     }
@@ -571,9 +569,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     uint64_t id = (text_id(p, sql) ^ d->direct.files_hash) | 1;
     sql = direct ? d->direct.sql : sql;
     struct kl_duckdb_scan *scans = KL_ARENA_ARRAY(&w->scratch, struct kl_duckdb_scan, d->direct.n_scans + 1);
-    if (scans == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
-    }
+    KL_TRY_ALLOC(scans != NULL, err);
     for (size_t i = 0; i < d->direct.n_scans; i++) {
         scans[i] = i < p->n_scans ? (struct kl_duckdb_scan){.cols = p->scans[i].cols, .n_cols = p->scans[i].n_slots}
                                   : (struct kl_duckdb_scan){seq, 1};

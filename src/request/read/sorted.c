@@ -197,9 +197,7 @@ static enum kl_rc store_outputs(struct file_sort *s, const struct kl_val *row, s
     }
     s->stored[n_keys] = (struct kl_val){.type = KL_T_NULL, .i = (int64_t)kl_temp_file_blocks(s->outputs_file)};
 
-    if (encode_row(s->sel->n_output, row + n_keys, &s->outputs) == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(encode_row(s->sel->n_output, row + n_keys, &s->outputs) != NULL, err);
     return write_block(s->outputs_file, &s->outputs, err);
 }
 
@@ -221,9 +219,7 @@ static enum kl_rc append_row(
     }
 
     run->row = encode_row(run->width, row, &run->block);
-    if (run->row == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(run->row != NULL, err);
     run->max_block_bytes = KL_MAX(run->max_block_bytes, run->block.len);
     return run->sink != NULL ? run->sink->sink.row(&run->sink->sink, out, err) : KL_OK;
 }
@@ -298,7 +294,7 @@ static enum kl_rc add_row(struct file_sort *s, const struct kl_val *vals, struct
         return append_row(s, &s->runs[0], vals, err);
     }
     s->n_pending++;
-    return encode_row(width_of(s), vals, &s->pending) != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return encode_row(width_of(s), vals, &s->pending) != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Returns the next row of the table, or KL_E_COSTLY if the filter has rejected nearly all of the first rows. */

@@ -198,9 +198,7 @@ enum kl_rc kl_temp_file_append(struct kl_temp_file *f, struct kl_slice block, st
         kl_cipher_encrypt_frame(&f->cipher, kl_temp_file_blocks(f), block, &frame);
         block = kl_buf_view(&frame);
     }
-    if (frame.failed || !kl_buf_reserve(&f->ends, sizeof f->size)) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(!frame.failed && kl_buf_reserve(&f->ends, sizeof f->size), err);
 
     uint64_t end = f->size + block.len;
     if (end > f->reserved) {
@@ -231,9 +229,7 @@ enum kl_rc kl_temp_file_read(const struct kl_temp_file *f, size_t number, struct
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf frame = {.limit = bytes};
     struct kl_buf *to = f->space->options.encrypts ? &frame : out;
     kl_buf_clear(out);
-    if (!kl_buf_reserve(to, bytes)) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(to, bytes), err);
 
     while (to->len < bytes) {
         ssize_t n = TEMP_FAILURE_RETRY(pread(f->fd, to->data + to->len, bytes - to->len, (off_t)(start + to->len)));

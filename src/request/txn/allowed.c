@@ -57,9 +57,7 @@ static enum kl_rc count_table(struct kl__txn *x, uint32_t id, struct kl_err *err
         }
     }
     struct kl__txn_table *t = KL_ARENA_NEW(kl__statement_arena(x->run), struct kl__txn_table);
-    if (t == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(t != NULL, err);
     *t = (struct kl__txn_table){id, x->tables};
     x->tables = t;
     x->entry.tables++;

@@ -103,7 +103,7 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
     if (x->transaction_id.ptr == NULL) {
         kl__run_end_open(r);
-        return kl_fail_memory_limit(r->err);
+        return kl_fail_memory(r->err);
     }
     return KL_OK;
 }

@@ -62,7 +62,7 @@ void kl__open_start(struct kl__run *r) {
     }
     if (r->rc == KL_OK && x->transaction_id.ptr == NULL) {
         kl__run_end_open(r);
-        r->rc = kl_fail_memory_limit(r->err);
+        r->rc = kl_fail_memory(r->err);
     }
     kl__run_resume(r);
 }
@@ -415,9 +415,7 @@ static void start_statement(struct kl__run *r) {
 static enum kl_rc prepare_statement(struct kl__run *r) {
     size_t n = KL_MAX(r->stmts[r->current].n_steps, 1u);
     struct kl__txn *x = kl__txn_new(r, r->current, r->current + n);
-    if (x == NULL) {
-        return kl_fail_memory_limit(r->err);
-    }
+    KL_TRY_ALLOC(x != NULL, r->err);
     memcpy(x->id, r->open->id, sizeof(x->id));
     x->implicit = true;
     x->read_only = r->open->read_only;

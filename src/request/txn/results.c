@@ -38,14 +38,12 @@ static struct kl__buffered_result *new_result(struct kl__results *a) {
 static enum kl_rc results_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__results *a = KL_CONTAINER_OF(s, struct kl__results, sink);
     struct kl__buffered_result *r = new_result(a);
-    if (r == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(r != NULL, err);
     if (a->direct != NULL) {
         r->cols = cols;
         r->n_cols = n;
         r->direct_row = KL_ARENA_ARRAY(a->arena, struct kl_val, n + 1);
-        return r->direct_row != NULL ? a->direct->begin(a->direct, cols, n, err) : kl_fail_memory_limit(err);
+        return r->direct_row != NULL ? a->direct->begin(a->direct, cols, n, err) : kl_fail_memory(err);
     }
     r->rows = kl__rows_new(a->request->charge);
     return r->rows->sink.begin(&r->rows->sink, cols, n, err);

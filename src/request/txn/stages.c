@@ -493,7 +493,7 @@ static void fail_here(struct kl__run *r, enum kl_rc rc) {
     kl__run_resume(r);
 }
 
-static void fail_without_memory(struct kl__run *r) { fail_here(r, kl_fail_memory_limit(r->err)); }
+static void fail_without_memory(struct kl__run *r) { fail_here(r, kl_fail_memory(r->err)); }
 
 /* Audits the statements, registers the transaction, and starts its first stage. `at` is the index of the statement that
  * represents the transaction while it runs. */

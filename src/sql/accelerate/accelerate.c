@@ -31,9 +31,7 @@ static enum kl_rc attach(struct kl_planner *planner, const struct kl_query_block
     struct kl_plan_duck *duck = KL_ARENA_NEW(&plan->arena, struct kl_plan_duck);
     struct kl_accelerated *native = KL_ARENA_NEW(&plan->arena, struct kl_accelerated);
     struct kl_plan_scan *scans = KL_ARENA_ARRAY(&plan->arena, struct kl_plan_scan, p.n_scans + 1);
-    if (duck == NULL || native == NULL || scans == NULL) {
-        return kl_sql__no_memory(planner->err);
-    }
+    KL_TRY_ALLOC(duck != NULL && native != NULL && scans != NULL, planner->err);
     *native = p.native;
     *duck = (struct kl_plan_duck){.scans = scans, .n_scans = p.n_scans, .n_relations = p.n_relations, .native = native};
     KL_TRY(kl_sql__plan_dup(plan, kl_slice_str(sql), &native->sql, planner->err));

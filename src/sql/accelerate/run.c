@@ -79,7 +79,7 @@ static enum kl_rc replace_marks(struct kl_acceleration *a, struct kl_err *err) {
     }
     kl_buf_puts(&sql, rest);
     a->sql = sql.failed ? KL_SLICE_NONE : kl_arena_dup(a->ev.arena, kl_buf_view(&sql));
-    return a->sql.ptr != NULL ? KL_OK : kl_sql__no_memory(err);
+    return a->sql.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_acceleration_init(struct kl_acceleration *a, const struct kl_plan *plan, const struct kl_eval *ev,
@@ -97,9 +97,7 @@ enum kl_rc kl_acceleration_init(struct kl_acceleration *a, const struct kl_plan 
     a->ev.sets = &a->sets;
     kl_arena_init(&a->arena, ev->arena->limit);
     a->arena.charge = ev->arena->charge;
-    if (a->params == NULL || a->row == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(a->params != NULL && a->row != NULL, err);
 
     for (size_t i = 0; i < a->n_params; i++) {
         KL_TRY(kl_expr_eval(native->arguments[i], &a->ev, &a->params[i], err));

@@ -68,9 +68,7 @@ enum kl_rc kl_print__plan_scan(
     int16_t *slots = KL_ARENA_ARRAY(&plan->arena, int16_t, n);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(&plan->arena, struct kl_sink_col, n);
     struct kl_expr *list[RESTRICTIONS_MAX], *filter;
-    if (slots == NULL || cols == NULL) {
-        return kl_sql__no_memory(planner->err);
-    }
+    KL_TRY_ALLOC(slots != NULL && cols != NULL, planner->err);
     for (size_t i = 0; i < n; i++) {
         slots[i] = (int16_t)kl_sql__nth_column(r->table, i);
         cols[i] = kl_sql__sink_col(r->table, slots[i]);

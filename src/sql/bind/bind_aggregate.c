@@ -21,9 +21,7 @@ enum kl_rc kl_sql__note_reference(struct kl_binder *b, const struct kl_expr *e, 
         return KL_OK;
     }
     struct kl_stage_reference *r = KL_ARENA_NEW(b->eb.arena, struct kl_stage_reference);
-    if (r == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(r != NULL, err);
     *r = (struct kl_stage_reference){b->stages->references, e, kl_sql__at(b, location)};
     b->stages->references = r;
     return KL_OK;
@@ -135,7 +133,7 @@ static enum kl_rc bind_direction(struct kl_binder *b, const PgQuery__SortBy *sor
     }
     kl_sql__order_direction(sort, &key->descending, &key->nulls_first);
     if (to->order == NULL && (to->order = KL_ARENA_NEW(b->eb.arena, struct kl_order_key)) == NULL) {
-        return kl_sql__no_memory(err);
+        return kl_fail_memory(err);
     }
     return KL_OK;
 }
@@ -147,9 +145,7 @@ enum kl_rc kl_sql__bind_sort_key(
     KL_TRY(kl_sql__bind_expr(b, sort->node, (struct kl_expr **)&key.expr, err));
     KL_TRY(kl_expr_sort_key(&b->eb, &key.expr, err));
     to->order = kl_sql__grow_list(b->eb.arena, to->order, to->n_order, sizeof(key));
-    if (to->order == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(to->order != NULL, err);
     to->order[to->n_order++] = key;
     return KL_OK;
 }
@@ -159,9 +155,7 @@ enum kl_rc kl_sql__bind_sort_key(
 static enum kl_rc bind_inner_order(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     struct kl_select sorted = {.order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, 2)};
-    if (sorted.order == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(sorted.order != NULL, err);
     for (size_t i = 0; i < f->n_agg_order; i++) {
         const PgQuery__SortBy *sort = f->agg_order[i]->sort_by;
         KL_TRY(kl_sql__bind_sort_key(b, sort, &sorted, err));
@@ -283,9 +277,7 @@ static enum kl_rc order_extreme_by_key(struct kl_binder *b, struct kl_agg *agg, 
         return KL_OK;
     }
     struct kl_order_key *key = KL_ARENA_NEW(b->eb.arena, struct kl_order_key);
-    if (key == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(key != NULL, err);
     *key = (struct kl_order_key){.expr = agg->arg, .descending = agg->kind == KL_AGG_MAX};
     agg->kind = KL_AGG_ANY_VALUE;
     agg->order = key;
@@ -409,9 +401,7 @@ enum kl_rc kl_sql__add_aggregate(
     }
     if (i == b->n_aggs) {
         b->aggs = kl_sql__grow_list(b->eb.arena, b->aggs, b->n_aggs, sizeof(*agg));
-        if (b->aggs == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(b->aggs != NULL, err);
         b->aggs[b->n_aggs++] = *agg;
     }
     return kl_expr_result(&b->eb, (unsigned)i, agg->type, agg->kind > KL_AGG_COUNT, ret, err);

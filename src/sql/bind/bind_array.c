@@ -24,9 +24,7 @@ enum kl_rc kl_sql__bind_array(struct kl_binder *b, kl_sql__bind_fn *bind, const 
         return kl_expr_cast(&b->eb, *ret, to, at, ret, err);
     }
     struct kl_expr **items = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, a->n_elements);
-    if (items == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(items != NULL, err);
     bool is_nested = false;
     for (size_t i = 0; i < a->n_elements; i++) {
         KL_TRY(bind_operand(b, bind, a->elements[i], to, &items[i], err));
@@ -141,9 +139,7 @@ static enum kl_rc in_constants(struct kl_expr_builder *b, struct kl_expr *value,
     struct kl_array_reader r = kl_array_read(array);
     struct kl_expr **list = KL_ARENA_ARRAY(b->arena, struct kl_expr *, r.count);
     struct kl_val v;
-    if (list == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(list != NULL, err);
     for (size_t i = 0; kl_array_next(&r, &v); i++) {
         KL_TRY(kl_expr_const(b, v, &list[i], err));
     }

@@ -23,9 +23,7 @@ static enum kl_rc bind_argument(
 enum kl_rc kl_sql__bind_template(struct kl_binder *b, kl_sql__bind_fn *bind, const char *template,
     struct kl_expr **args, struct kl_expr **ret, struct kl_err *err) {
     char *text = kl_arena_printf(b->eb.arena, "SELECT %s", template);
-    if (text == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(text != NULL, err);
     for (char *c = text; (c = strpbrk(c, "$#")) != NULL;) {
         *c = 'a';
     }
@@ -47,7 +45,7 @@ static enum kl_rc bind_field(struct kl_binder *b, kl_sql__bind_fn *bind, const P
         return kl_fail(err, KL_E_UNSUPPORTED, "the first argument of this function must be a row of pg_attribute");
     }
     const PgQuery__Node *n = kl_pg__column_node(b->eb.arena, kl_pg__string(row->column_ref->fields[0]), column, -1);
-    return n != NULL ? bind(b, n, ret, err) : kl_sql__no_memory(err);
+    return n != NULL ? bind(b, n, ret, err) : kl_fail_memory(err);
 }
 
 /* ---- calls ---- */
@@ -167,9 +165,7 @@ enum kl_rc kl_sql__output_oid_names(struct kl_binder *b, struct kl_select *sel, 
         }
         if (output == NULL) { /* DISTINCT may share the array, and compares the OIDs */
             output = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, sel->n_output);
-            if (output == NULL) {
-                return kl_sql__no_memory(err);
-            }
+            KL_TRY_ALLOC(output != NULL, err);
             sel->output = memcpy(output, sel->output, sel->n_output * sizeof(*output));
         }
         uint8_t pg = output[i]->type.pg;

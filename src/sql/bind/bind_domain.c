@@ -44,9 +44,7 @@ enum kl_rc kl_sql__bind_domain(struct kl_binder *b, kl_sql__bind_fn *bind, const
     struct kl_domain_check *check = KL_ARENA_NEW(b->eb.arena, struct kl_domain_check);
     const struct kl_user_type *type = kl_user_type_dup(found, b->eb.arena);
     const char *label = kl_arena_printf(b->eb.arena, "%s.%s", found->ns, found->name);
-    if (check == NULL || type == NULL || label == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(check != NULL && type != NULL && label != NULL, err);
     *check = (struct kl_domain_check){.func.name = label, .type = type};
 
     for (size_t i = 0; bind != NULL && i < kl_domain_n_constraints(type->domain); i++) {

@@ -41,7 +41,7 @@ static enum kl_rc bit_const(
     if (rc == KL_E_INVALID_SQL) {
         return kl_fail_at(err, rc, kl_sql__at(b, location), "\"%s\" is not a valid hexadecimal byte string", text + 1);
     }
-    return rc == KL_OK ? kl_expr_const(&b->eb, v, ret, err) : kl_sql__no_memory(err);
+    return rc == KL_OK ? kl_expr_const(&b->eb, v, ret, err) : kl_fail_memory(err);
 }
 
 /* Returns the flags of a string literal. That of a check constraint is in UTC, so that it does not start to depend on
@@ -65,9 +65,7 @@ static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, stru
         return kl_expr_const(&b->eb, kl_val_bool(c->boolval->boolval), ret, err);
     case PG_QUERY__A__CONST__VAL_SVAL: {
         struct kl_slice s = kl_arena_dup(b->eb.arena, kl_pg__slice(c->sval->sval));
-        if (!s.ptr) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(s.ptr, err);
         struct kl_val v = kl_val_text(s);
         v.flags = string_flags(b);
         KL_TRY(kl_expr_const(&b->eb, v, ret, err));
@@ -252,9 +250,7 @@ static enum kl_rc bind_column_ref(
 static enum kl_rc bind_list(
     struct kl_binder *b, PgQuery__Node *const *nodes, size_t n, struct kl_expr ***ret, struct kl_err *err) {
     struct kl_expr **list = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n + 1);
-    if (!list) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(list, err);
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_sql__bind_expr(b, nodes[i], &list[i], err));
     }
@@ -383,9 +379,7 @@ static enum kl_rc bind_each(
     struct kl_expr **list = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, a->n_elements);
     PgQuery__AExpr one = *e;
     one.kind = kl_sql__operator_kind(op_name(e).ptr);
-    if (!list) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(list, err);
     for (size_t i = 0; i < a->n_elements; i++) {
         one.rexpr = a->elements[i];
         KL_TRY(bind_a_expr(b, &one, &list[i], err));
@@ -679,9 +673,7 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
 static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *operand = NULL, *otherwise = NULL;
     struct kl_expr_when *whens = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr_when, c->n_args + 1);
-    if (!whens) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(whens, err);
     if (c->arg) {
         KL_TRY(kl_sql__bind_expr(b, c->arg, &operand, err));
     }

@@ -32,9 +32,7 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
     const struct kl_select_scope *outer, const PgQuery__Node *query, struct kl_select_scope **ret) {
     struct kl_select_scope *s = KL_ARENA_NEW(&p->scratch, struct kl_select_scope);
     const struct kl_binder *b = parent != NULL ? &parent->binder : p->top;
-    if (s == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(s != NULL, p->err);
     if (query->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {
         return kl_planner__decline(p, "a data-modifying statement inside a query");
     }
@@ -206,9 +204,7 @@ static enum kl_rc bind_view(
 static enum kl_rc bind_sequence(const struct kl_from_side *to, const char *ns, const struct kl_from_naming *n) {
     struct kl_planner *p = to->scope->planner;
     const char *name = kl_arena_printf(&p->scratch, "\"%s\".\"%s\"", ns, n->name);
-    if (name == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(name != NULL, p->err);
 
     struct kl_buf text = {0};
     PgQuery__ParseResult *tree = NULL;
@@ -217,7 +213,7 @@ static enum kl_rc bind_sequence(const struct kl_from_side *to, const char *ns, c
     kl_text_to_sql(kl_slice_str(name), &text);
     kl_buf_puts(&text, ") AS s) AS state");
     kl_buf_putc(&text, '\0');
-    enum kl_rc rc = text.failed ? kl_sql__no_memory(p->err) : kl_pg__parse(text.data, false, &tree, p->err);
+    enum kl_rc rc = text.failed ? kl_fail_memory(p->err) : kl_pg__parse(text.data, false, &tree, p->err);
     kl_buf_deinit(&text);
     if (tree == NULL) {
         return rc;
@@ -363,9 +359,7 @@ static enum kl_rc bind_row_function(const struct kl_from_side *to, const PgQuery
     struct kl_select_scope *s = to->scope, *inner;
     struct kl_call *call = KL_ARENA_NEW(&s->planner->scratch, struct kl_call);
     struct kl_scope_item item = {0};
-    if (call == NULL) {
-        return kl_sql__no_memory(s->planner->err);
-    }
+    KL_TRY_ALLOC(call != NULL, s->planner->err);
     KL_TRY(kl_call__bind_rows(call, s, f, bind_body, &inner));
     KL_TRY(kl_from__describe(inner, &item));
     KL_TRY(add_query_item(to, inner, item, &(struct kl_from_naming){.name = call->function->name, .alias = f->alias}));
@@ -397,16 +391,14 @@ static enum kl_rc move_call_to_from(struct kl_select_scope *s) {
         PgQuery__Node node, *list;
         PgQuery__ResTarget target;
     } *r = KL_ARENA_NEW(&s->planner->scratch, struct rewritten);
-    if (r == NULL) {
-        return kl_sql__no_memory(s->planner->err);
-    }
+    KL_TRY_ALLOC(r != NULL, s->planner->err);
     *r = (struct rewritten){*stmt, *stmt->target_list[0], &r->node, *target};
     r->stmt.target_list = &r->list;
     r->node.res_target = &r->target;
     r->target.name = kl_pg__slice(target->name).len > 0 ? target->name : (char *)kl_sql__output_name(target->val);
     r->target.val = kl_pg__column_node(&s->planner->scratch, NULL, alias.aliasname, -1);
     s->stmt = &r->stmt;
-    return r->target.val != NULL ? KL_OK : kl_sql__no_memory(s->planner->err);
+    return r->target.val != NULL ? KL_OK : kl_fail_memory(s->planner->err);
 }
 
 /* Binds a function in FROM. Some functions, such as pg_get_keywords(), are read like catalog relations. */
@@ -455,9 +447,7 @@ static enum kl_rc add_withs(struct kl_select_scope *s) {
     if (with->n_ctes > WITH_ITEMS_MAX) {
         return kl_planner__too_many(s->planner, "a WITH clause", WITH_ITEMS_MAX, "queries");
     }
-    if (list == NULL || uses == NULL || n_named == NULL) {
-        return kl_sql__no_memory(s->planner->err);
-    }
+    KL_TRY_ALLOC(list != NULL && uses != NULL && n_named != NULL, s->planner->err);
     if (s->depth == 0) {
         kl_pg__count_with_names(&s->stmt->base, with, n_named);
     }
@@ -516,9 +506,7 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     const struct kl_from_side to = {.scope = s, .block = s->query};
     PgQuery__SelectStmt *all = KL_ARENA_NEW(&s->planner->scratch, PgQuery__SelectStmt);
     struct kl_list list = {0};
-    if (all == NULL) {
-        return kl_sql__no_memory(s->planner->err);
-    }
+    KL_TRY_ALLOC(all != NULL, s->planner->err);
     for (size_t i = 0; stmt->larg != NULL && i < stmt->n_sort_clause; i++) {
         const PgQuery__Node *key = stmt->sort_clause[i]->sort_by->node;
         bool is_name = key->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && key->column_ref->n_fields == 1;

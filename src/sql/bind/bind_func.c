@@ -186,9 +186,7 @@ static bool names_extension_function(const PgQuery__FuncCall *f) {
 /* Replaces *f with a copy whose name is not qualified. */
 static enum kl_rc drop_qualifier(struct kl_binder *b, const PgQuery__FuncCall **f, struct kl_err *err) {
     PgQuery__FuncCall *copy = KL_ARENA_NEW(b->eb.arena, PgQuery__FuncCall);
-    if (copy == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(copy != NULL, err);
     *copy = **f;
     copy->funcname += copy->n_funcname - 1;
     copy->n_funcname = 1;
@@ -210,9 +208,7 @@ static enum kl_rc qualify_sequence(struct kl_binder *b, struct kl_expr **name, s
         return KL_OK;
     }
     const char *qualified = kl_arena_printf(b->eb.arena, "\"%.*s\".%.*s", KL_FMT(ns), KL_FMT(kl_val_slice(v)));
-    if (qualified == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(qualified != NULL, err);
     return kl_expr_const(&b->eb, kl_val_text(kl_slice_str(qualified)), name, err);
 }
 
@@ -290,9 +286,7 @@ enum kl_rc kl_sql__bind_call(
     size_t n;
     KL_TRY(kl_sql__named_args(f, b->eb.arena, at, &arg_nodes, &n, err));
     struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n + 1);
-    if (!args) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(args, err);
     uint32_t flags = kl_func__flags(name);
     for (size_t i = 0; i < n; i++) {
         if (flags & KL_FUNC_JSON_VALUES || (flags & KL_FUNC_JSON_PAIRS && i % 2 == 1)) {

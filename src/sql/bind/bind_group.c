@@ -288,7 +288,7 @@ static enum kl_rc default_order(
     }
     size_t n = w != NULL ? w->n_keys : s->groups.n_keys;
     if (n > 0 && (sel->order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, n)) == NULL) {
-        return kl_sql__no_memory(err);
+        return kl_fail_memory(err);
     }
     for (; sel->n_order < n; sel->n_order++) {
         sel->order[sel->n_order] =
@@ -300,9 +300,7 @@ static enum kl_rc default_order(
 
 enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
     b->stages = KL_ARENA_NEW(b->eb.arena, struct kl_stage_binder);
-    if (b->stages == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(b->stages != NULL, err);
     b->stages->select = s;
     b->stages->bind_window = kl_sql__bind_window;
     KL_TRY(kl_sql__bind_named_windows(b, err));
@@ -312,9 +310,7 @@ enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *
     /* With GROUP BY or DISTINCT, `*` must omit the system columns _seq and _deleted. */
     if ((s->n_group_clause > 0 || s->n_distinct_clause > 0) && !b->in->declared) {
         struct kl_query_input *in = KL_ARENA_NEW(b->eb.arena, struct kl_query_input);
-        if (in == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(in != NULL, err);
         *in = *b->in;
         in->declared = true;
         b->in = in;
@@ -374,9 +370,7 @@ enum kl_rc kl_sql__bind_stages(struct kl_binder *b, struct kl_select *sel, struc
         return KL_OK;
     }
     struct kl_stages *copy = KL_ARENA_NEW(b->eb.arena, struct kl_stages);
-    if (copy == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(copy != NULL, err);
     *copy = s;
     sel->stages = copy;
     return KL_OK;

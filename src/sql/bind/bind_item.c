@@ -95,9 +95,7 @@ static enum kl_rc apply_clauses(struct kl_binder *b, struct kl_scope_item *item,
         KL_TRY(kl_clause_value(clauses.items[i], b->eb.arena, &value, err));
         if (d->type == KL_SETTING_DURATION) {
             const char *ms = kl_arena_printf(b->eb.arena, "%lld", (long long)kl_setting_ms(value));
-            if (ms == NULL) {
-                return kl_sql__no_memory(err);
-            }
+            KL_TRY_ALLOC(ms != NULL, err);
             value = kl_slice_str(ms);
         }
         KL_TRY(kl_call__override_setting(b, name, parameter, value, setting, err));
@@ -118,9 +116,7 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
     p->changed_us = KL_MAX(p->changed_us, t->n_versions > 0 ? t->versions[t->n_versions - 1].created_us : 0);
     KL_TRY(kl_planner__new_relation(p, t, NULL, &r));
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
-    if (item.columns == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(item.columns != NULL, p->err);
     KL_TRY(bind_policy_filter(to->scope, r));
     for (size_t i = 0; i < item.n_columns; i++) {
         struct kl_scope_column *c = &item.columns[i];
@@ -156,9 +152,7 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
 enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item *item) {
     const struct kl_select *sel = &inner->query->select;
     item->columns = KL_ARENA_ARRAY(&inner->planner->scratch, struct kl_scope_column, sel->n_output + 1);
-    if (item->columns == NULL) {
-        return kl_sql__no_memory(inner->planner->err);
-    }
+    KL_TRY_ALLOC(item->columns != NULL, inner->planner->err);
     for (size_t i = 0; i < sel->n_output; i++) {
         item->columns[i] =
             (struct kl_scope_column){.result_col = {.name = sel->cols[i].name, .type = sel->cols[i].type},
@@ -176,9 +170,7 @@ static enum kl_rc select_by_name(
     struct kl_scope_column *columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, view->n_cols + 1);
     const struct kl_expr **output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, view->n_cols + 1);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, view->n_cols + 1);
-    if (columns == NULL || output == NULL || cols == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(columns != NULL && output != NULL && cols != NULL, p->err);
     for (size_t i = 0; i < view->n_cols; i++) {
         size_t k = 0;
         while (k < item->n_columns && !kl_slice_ieq_str(item->columns[k].result_col.name, view->cols[i].name)) {
@@ -246,9 +238,7 @@ enum kl_rc kl_from__add_shared(
     struct kl_scope_item item = use->row;
     struct kl_relation *r;
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns + 1);
-    if (item.columns == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(item.columns != NULL, p->err);
     KL_TRY(kl_planner__new_relation(p, NULL, use->query, &r));
     memcpy(item.columns, use->row.columns, item.n_columns * sizeof(*item.columns));
     r->shared = use->shared;
@@ -260,9 +250,7 @@ enum kl_rc kl_from__add_shared(
 enum kl_rc kl_from__name_list_columns(struct kl_planner *p, struct kl_relation *r, const struct kl_scope_item *item) {
     struct kl_step_list *list = KL_ARENA_NEW(p->eb->arena, struct kl_step_list);
     struct kl_slice *names = KL_ARENA_ARRAY(p->eb->arena, struct kl_slice, r->list->width + 1);
-    if (list == NULL || names == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(list != NULL && names != NULL, p->err);
     for (size_t i = 0; i < item->n_columns; i++) {
         KL_TRY(kl_sql__plan_dup(p->top->plan, item->columns[i].result_col.name, &names[i], p->err));
     }
@@ -279,9 +267,7 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
     KL_TRY(kl_planner__new_list(p, lists, n_lists, false, &r));
     struct kl_scope_column *c = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, r->list->width + 1);
     struct kl_scope_item item = {.columns = c, .n_columns = r->list->width + is_numbered};
-    if (c == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(c != NULL, p->err);
     for (const struct kl_list *l = lists; l < lists + n_lists; l++) {
         for (size_t i = 0; i < l->call.width; i++, c++) {
             c->result_col = (struct kl_sink_col){.name = kl_slice_str(l->names[i]), .type = l->call.types[i]};

@@ -79,9 +79,7 @@ static enum kl_rc use_keys(struct kl_planner *p, struct link *l) {
     /* The outputs are copied, because DISTINCT may share their array. */
     const struct kl_expr **output = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, l->n_left);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(p->eb->arena, struct kl_sink_col, l->n_left);
-    if (output == NULL || cols == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(output != NULL && cols != NULL, p->err);
     for (size_t i = 0; i < l->n_left; i++) {
         struct kl_expr *pair[] = {l->left[i], (struct kl_expr *)sel->output[i]};
         KL_TRY(kl_expr_operand_keys(p->eb, op, pair, 2, p->err));
@@ -160,9 +158,7 @@ static enum kl_rc compare_in_subquery(struct kl_select_scope *s, const struct li
     struct kl_sink_col *col = KL_ARENA_NEW(&p->scratch, struct kl_sink_col);
     struct kl_query_block *q;
     struct kl_relation *r;
-    if (test == NULL || col == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(test != NULL && col != NULL, p->err);
     KL_TRY(kl_planner__new_query(p, NULL, &q));
     KL_TRY(kl_planner__new_relation(p, NULL, l->query, &r));
     KL_TRY(kl_query__add(p, q, r, false));
@@ -250,9 +246,7 @@ static enum kl_rc bind_assigned_column(struct kl_select_scope *s, const PgQuery_
      * each run has the same plan and chooses the same row. */
     const struct kl_expr **output = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, n + 1);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(p->eb->arena, struct kl_sink_col, n + 1);
-    if (output == NULL || cols == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(output != NULL && cols != NULL, p->err);
     for (size_t i = 0; i < n; i++) {
         output[i] = sel->output[(wanted + i) % n];
         cols[i] = sel->cols[(wanted + i) % n];
@@ -332,9 +326,7 @@ static enum kl_rc add_join_conditions(
     struct kl_planner *p, struct kl_query_block *keys, struct kl_expr **outer, struct kl_semi_join *j) {
     struct kl_relation *r;
     struct kl_stages *distinct = KL_ARENA_NEW(&p->scratch, struct kl_stages);
-    if (distinct == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(distinct != NULL, p->err);
     distinct->distinct = (struct kl_grouping){.keys = keys->select.output, .n_keys = keys->select.n_output};
     keys->select.stages = distinct;
     KL_TRY(kl_planner__new_relation(p, NULL, keys, &r));
@@ -359,9 +351,7 @@ static enum kl_rc reverse_semi_join(
     struct kl_query_block *keys;
     kl_relation_set needs;
     size_t n = 0;
-    if (j == NULL || output == NULL || cols == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(j != NULL && output != NULL && cols != NULL, p->err);
     KL_TRY(kl_planner__new_query(p, exists, &keys));
     keys->where.n = 0;
     for (size_t i = 0; i < exists->where.n; i++) {

@@ -21,7 +21,7 @@ static enum kl_rc new_cells(struct kl_planner *p, size_t n_cells, size_t width, 
     *ret = (struct kl_list){.call = {.kind = KL_LIST_CELLS, .n_args = n_cells, .width = width}};
     ret->args = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, n_cells);
     ret->call.types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, width);
-    return ret->args != NULL && ret->call.types != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return ret->args != NULL && ret->call.types != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectStmt *values, struct kl_list *ret) {
@@ -30,9 +30,7 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
     struct kl_expr **cells = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, n);
     const char **names = KL_ARENA_ARRAY(&p->scratch, const char *, width);
     const struct kl_user_type **domains = KL_ARENA_ARRAY(&p->scratch, const struct kl_user_type *, width);
-    if (cells == NULL || names == NULL || domains == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(cells != NULL && names != NULL && domains != NULL, p->err);
     KL_TRY(new_cells(p, n * width, width, ret));
     ret->names = names;
     ret->domains = domains;
@@ -52,9 +50,7 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
             ret->args[r * width + c] = cells[r];
         }
         names[c] = kl_arena_printf(&p->scratch, "column%zu", c + 1);
-        if (names[c] == NULL) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(names[c] != NULL, p->err);
     }
     return KL_OK;
 }
@@ -77,9 +73,7 @@ static enum kl_rc bind_member(struct kl_select_scope *s, const PgQuery__ColumnDe
     PgQuery__Node *json = kl_pg__operator_node(&p->scratch, "->", object, name);
     PgQuery__Node *cast = kl_pg__cast_node(&p->scratch, text, "text");
     struct kl_expr_when when;
-    if (json == NULL || cast == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(json != NULL && cast != NULL, p->err);
     b.bind_column = bind_object;
     cast->type_cast->type_name = def->type_name;
     KL_TRY(kl_sql__bind_expr(&b, cast, ret, p->err));
@@ -110,9 +104,7 @@ static enum kl_rc bind_record(struct kl_select_scope *s, const PgQuery__List *de
     l->names = names;
     l->call.types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, n);
     l->call.columns = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, n);
-    if (names == NULL || l->call.types == NULL || l->call.columns == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(names != NULL && l->call.types != NULL && l->call.columns != NULL, p->err);
     for (size_t i = 0; i < n; i++) {
         const PgQuery__ColumnDef *def = defs->items[i]->column_def;
         if (def->coll_clause != NULL && !kl_sql__is_byte_order(def->coll_clause)) {
@@ -172,9 +164,7 @@ static enum kl_rc expand_fields(struct kl_select_scope *s, const PgQuery__List *
     l->is_row = true;
     l->call.types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, n);
     l->call.columns = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, n);
-    if (names == NULL || l->call.types == NULL || l->call.columns == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(names != NULL && l->call.types != NULL && l->call.columns != NULL, p->err);
     for (size_t i = 0; i < n; i++) {
         struct kl_expr **column = &l->call.columns[i];
         KL_TRY(kl_expr_field(p->eb, record, i, column, p->err));
@@ -271,9 +261,7 @@ enum kl_rc kl_sql__bind_functions(
     }
     struct kl_list *l = *ret = KL_ARENA_ARRAY(&p->scratch, struct kl_list, n);
     const char **names = KL_ARENA_ARRAY(&p->scratch, const char *, f->n_functions);
-    if (l == NULL || names == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(l != NULL && names != NULL, p->err);
     for (size_t i = 0; i < f->n_functions; i++) {
         const PgQuery__Node *call = f->functions[i]->list->items[0], *defs = f->functions[i]->list->items[1];
         bool has_defs = defs->node_case == PG_QUERY__NODE__NODE_LIST;

@@ -116,9 +116,7 @@ static enum kl_rc check_lockable(const struct kl_table *t, struct kl_err *err) {
 static enum kl_rc add_lock(struct kl_binder *b, struct kl_row_lock lock, const struct kl_policy_filter **scan_filter,
     struct kl_select *sel, struct kl_err *err) {
     struct kl_row_lock *locks = KL_ARENA_ARRAY(b->eb.arena, struct kl_row_lock, sel->n_locks + 1);
-    if (locks == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(locks != NULL, err);
     KL_TRY(kl_auth_need_privilege(b->ctx->session, lock.table, KL_PRIVILEGE_UPDATE, KL_ANY_COLUMN, err));
     KL_TRY(kl_sql__bind_policy_filter(
         b->ctx, b->plan, lock.table, (struct kl_policy_use){KL_POLICY_UPDATE, false}, scan_filter, err));

@@ -18,9 +18,7 @@ enum kl_rc kl_sql__bind_channel_call(struct kl_binder *b, struct kl_expr *e, str
     }
 
     struct kl_channel_call *call = KL_ARENA_NEW(&b->plan->arena, struct kl_channel_call);
-    if (call == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(call != NULL, err);
     const struct kl_channel_rule rule = {.is_exempt = kl_auth_bypasses_policies_of(b->ctx->session, t)};
     *call = (struct kl_channel_call){.func = *e->func, .receive = rule, .send = rule};
     call->func.fn = kl_channel_function(e->func->name);

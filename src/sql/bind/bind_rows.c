@@ -15,7 +15,7 @@ struct operation {
 
 static enum kl_rc new_list(const struct operation *o, size_t n, struct kl_expr ***ret) {
     *ret = KL_ARENA_ARRAY(o->b->eb.arena, struct kl_expr *, n + 1);
-    return *ret != NULL ? KL_OK : kl_sql__no_memory(o->err);
+    return *ret != NULL ? KL_OK : kl_fail_memory(o->err);
 }
 
 /* ---- comparisons ---- */

@@ -32,9 +32,7 @@ enum kl_rc kl_sql__search_call(const PgQuery__FuncCall *f, const PgQuery__Node *
     }
     PgQuery__FuncCall *call = KL_ARENA_NEW(arena, PgQuery__FuncCall);
     PgQuery__Node **args = KL_ARENA_ARRAY(arena, PgQuery__Node *, 2);
-    if (!call || !args) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(call && args, err);
     *call = *f;
     args[0] = rank ? search->lexpr : f->args[0];
     args[1] = search->rexpr;

@@ -200,9 +200,7 @@ enum kl_rc kl_sql__bind_outputs(
     o->exprs = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, n + 1);
     o->cols = KL_ARENA_ARRAY(b->eb.arena, struct kl_sink_col, n + 1);
     o->from = KL_ARENA_ARRAY(b->eb.arena, int16_t, n + 1);
-    if (!o->exprs || !o->cols || !o->from) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(o->exprs && o->cols && o->from, err);
     for (size_t i = 0; i < n_targets; i++) {
         const PgQuery__ResTarget *target = targets[i]->res_target;
         const PgQuery__ColumnRef *ref = NULL;
@@ -291,9 +289,7 @@ static enum kl_rc order_by_fields(struct kl_binder *b, const PgQuery__RowExpr *r
     size_t n;
     KL_TRY(kl_sql__bind_fields(b, kl_sql__bind_expr, row, &fields, &n, err));
     struct kl_order_key *order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, sel->n_order + n + spare);
-    if (order == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(order != NULL, err);
 
     sel->order = memcpy(order, sel->order, sel->n_order * sizeof(*order));
     for (size_t i = 0; i < n; i++) {
@@ -341,9 +337,7 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
 static enum kl_rc bind_order(struct kl_binder *b, const PgQuery__SelectStmt *s, const struct kl_outputs *o,
     struct kl_select *sel, struct kl_err *err) {
     sel->order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, s->n_sort_clause + 1);
-    if (!sel->order) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(sel->order, err);
     for (size_t i = 0; i < s->n_sort_clause; i++) {
         KL_TRY(order_key(b, s, s->sort_clause[i]->sort_by, o, sel, err));
     }
@@ -358,9 +352,7 @@ static enum kl_rc key_order(struct kl_binder *b, struct kl_select *sel, struct k
         return KL_OK;
     }
     sel->order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, t->n_pk);
-    if (!sel->order) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(sel->order, err);
     for (size_t i = 0; i < t->n_pk; i++) {
         struct kl_expr *e;
         KL_TRY(kl_sql__bind_slot(b, t->pk[i], &e, err));
@@ -524,9 +516,7 @@ static enum kl_rc bind_body(
 
 enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, struct kl_err *err) {
     struct kl_select *sel = KL_ARENA_NEW(b->eb.arena, struct kl_select);
-    if (!sel) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(sel, err);
     KL_TRY(check_form(s, err));
     KL_TRY(bind_from(b, s, err));
     b->is_select = true;

@@ -137,9 +137,7 @@ enum kl_rc kl_sql_bind_constraint(struct kl_stored_ctx ctx, const struct kl_plan
 enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err) {
     const struct kl_table *t = b->table;
     write->checks = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, kl_table_n_conditions(t) + 1);
-    if (!write->checks) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(write->checks, err);
     for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
         struct kl_expr *e;
         enum kl_rc rc = kl_sql_bind_constraint(statement_ctx(b), write, t, i, b->eb.arena, &e, err);
@@ -251,9 +249,7 @@ enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *writ
         if (!write->defaults) {
             write->defaults = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, t->n_cols);
         }
-        if (!write->defaults) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(write->defaults, err);
         enum kl_rc rc = kl_sql_bind_default(statement_ctx(b), t, &t->cols[i], b->eb.arena, &e, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "DEFAULT of column \"%s\"", t->cols[i].name);

@@ -350,9 +350,7 @@ static enum kl_rc fill_subquery(
     q->rest = rest;
 
     bound->conditions = KL_ARENA_ARRAY(s->binder.eb.arena, struct kl_expr *, n + 1);
-    if (bound->conditions == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(bound->conditions != NULL, err);
     memcpy(bound->conditions, list, n * sizeof(*list));
     bound->n_conditions = n;
     bound->in_function = is_in_function(s);
@@ -381,9 +379,7 @@ enum kl_rc kl_policy__declare_table(struct kl_plan *plan, struct kl_table *t, st
     }
     struct kl_policy_subquery *q = KL_ARENA_NEW(&plan->arena, struct kl_policy_subquery);
     int16_t *slots = KL_ARENA_NEW(&plan->arena, int16_t);
-    if (q == NULL || slots == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(q != NULL && slots != NULL, err);
     *q = (struct kl_policy_subquery){.base = {.kind = KL_SUBQUERY_TABLE, .table = t, .slots = slots}, .slots = slots};
     return add_to_plan(plan, &q->base, err);
 }
@@ -485,9 +481,7 @@ static enum kl_rc open_scope(
         .outer = outer,
         .args = KL_ARENA_ARRAY(outer->binder.eb.arena, struct kl_expr *, ARGS_MAX),
         .attempts = outer->attempts};
-    if (s->args == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(s->args != NULL, err);
     KL_TRY(find_table(outer, v, &s->binder.table, err));
     return kl_sql__scope_slots(&s->binder, false, err);
 }
@@ -524,9 +518,7 @@ static enum kl_rc bind_from(
     struct kl_expr *list[CONDITIONS_MAX + 1], *value;
     struct kl_policy_scope s;
     size_t n = 0;
-    if (q == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(q != NULL, err);
     KL_TRY(open_scope(&s, outer, p->tables[first], err));
     for (size_t i = 0; i < p->n_tables; i++) {
         if (i != first) {
@@ -739,9 +731,7 @@ enum kl_rc kl_sql__policy_condition(
     }
     const PgQuery__BoolExpr *e = n->bool_expr;
     struct kl_expr **list = KL_ARENA_ARRAY(s->binder.eb.arena, struct kl_expr *, e->n_args);
-    if (list == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(list != NULL, err);
     for (size_t i = 0; i < e->n_args; i++) {
         KL_TRY(kl_sql__policy_condition(s, e->args[i], &list[i], err));
     }

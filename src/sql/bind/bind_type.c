@@ -108,7 +108,7 @@ static enum kl_rc row_type(
         ok = f->name.ptr != NULL &&
              (f->type.labels == NULL || (f->type.labels = kl_user_type_dup(f->type.labels, b->eb.arena)) != NULL);
     }
-    return ok ? kl_fields_finish(fields, ret, err) : kl_sql__no_memory(err);
+    return ok ? kl_fields_finish(fields, ret, err) : kl_fail_memory(err);
 }
 
 /* ---- built-in types ---- */
@@ -225,7 +225,7 @@ enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, st
     }
     if (labels != NULL) { /* It is copied, because a plan can outlive its catalog snapshot. */
         *ret = (struct kl_type){.id = KL_T_TEXT, .labels = kl_user_type_dup(labels, b->eb.arena)};
-        return ret->labels != NULL ? KL_OK : kl_sql__no_memory(err);
+        return ret->labels != NULL ? KL_OK : kl_fail_memory(err);
     }
 
     struct kl_buf text;

@@ -153,7 +153,7 @@ enum kl_rc kl_sql__bind_named_windows(struct kl_binder *b, struct kl_err *err) {
         return kl_fail(err, KL_E_TOO_LARGE, "a query can have at most %d windows", KL_RESULTS_MAX);
     }
     if (n > 0 && (s->named = KL_ARENA_ARRAY(b->eb.arena, struct kl_window, n)) == NULL) {
-        return kl_sql__no_memory(err);
+        return kl_fail_memory(err);
     }
     s->no_windows = "window definitions";
     for (size_t i = 0; i < n; i++) {
@@ -236,9 +236,7 @@ enum kl_rc kl_sql__add_window(
         return kl_fail(err, KL_E_TOO_LARGE, "a query can have at most %d window functions", KL_RESULTS_MAX);
     }
     s->windows = kl_sql__grow_list(b->eb.arena, s->windows, s->n_windows, sizeof(*w));
-    if (s->windows == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(s->windows != NULL, err);
     s->windows[s->n_windows] = *w;
     return kl_expr_result(&b->eb, (unsigned)(2 * KL_RESULTS_MAX + s->n_windows++), w->call.type, true, ret, err);
 }

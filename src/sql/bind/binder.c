@@ -18,9 +18,7 @@ static enum kl_rc derive(void *ctx, unsigned param, struct kl_type to, unsigned 
         }
     }
     struct kl_plan_derived *grown = KL_ARENA_ARRAY(&p->arena, struct kl_plan_derived, p->n_derived + 1);
-    if (!grown) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(grown, err);
     if (p->n_derived > 0) {
         memcpy(grown, p->derived, p->n_derived * sizeof(*grown));
     }
@@ -52,9 +50,7 @@ enum kl_rc kl_sql__scope_slots(struct kl_binder *b, bool all_columns, struct kl_
     const struct kl_table *t = b->table;
     b->slots = KL_ARENA_ARRAY(b->eb.arena, int16_t, t->n_cols + 2);
     b->slot_of = KL_ARENA_ARRAY(b->eb.arena, uint16_t, t->n_cols + 2);
-    if (!b->slots || !b->slot_of) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(b->slots && b->slot_of, err);
     for (size_t i = 0; all_columns && i <= t->n_cols; i++) {
         b->slots[i] = i < t->n_cols ? (int16_t)i : KL_COL_SEQ;
         b->slot_of[i] = (uint16_t)(i + 1);

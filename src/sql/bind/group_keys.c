@@ -58,9 +58,7 @@ static enum kl_rc add_key(struct keys *k, const struct kl_expr *e, size_t alias,
     }
     if (i == g->n_keys) {
         g->keys = kl_sql__grow_list(k->b->eb.arena, g->keys, g->n_keys, sizeof(*g->keys));
-        if (g->keys == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(g->keys != NULL, err);
         g->keys[g->n_keys++] = e;
     }
     return kl_type_check_comparable(e->type, err);
@@ -170,9 +168,7 @@ static enum kl_rc add_set(struct keys *k, struct sets *to, uint64_t set, struct 
         return kl_fail(err, KL_E_TOO_LARGE, "a query can have at most %d grouping sets", SETS_MAX);
     }
     to->list = kl_sql__grow_list(k->b->eb.arena, to->list, to->n, sizeof(set));
-    if (to->list == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(to->list != NULL, err);
     to->list[to->n++] = set;
     return kl_sql__work(to->n, err); /* includes the search for duplicates */
 }

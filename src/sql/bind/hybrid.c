@@ -19,9 +19,7 @@ static enum kl_rc bind_rank(struct kl_binder *b, kl_sql__bind_fn *bind, PgQuery_
         .node = key, .sortby_dir = direction, .sortby_nulls = PG_QUERY__SORT_BY_NULLS__SORTBY_NULLS_LAST};
     PgQuery__Node item = {.node_case = PG_QUERY__NODE__NODE_SORT_BY, .sort_by = &sort}, *order = &item;
     PgQuery__WindowDef over = PG_QUERY__WINDOW_DEF__INIT;
-    if (call == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(call != NULL, err);
     over.order_clause = &order;
     over.n_order_clause = 1;
     over.frame_options = KL_PG_FRAME_START_UNBOUNDED_PRECEDING | KL_PG_FRAME_END_CURRENT;
@@ -56,9 +54,7 @@ enum kl_rc kl_sql__bind_hybrid(
     }
     PgQuery__Node *matches = kl_pg__operator_node(arena, "@@", search->lexpr, query);
     PgQuery__Node *score = kl_pg__call_node(arena, "rank", search->lexpr, query, f->location);
-    if (matches == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(matches != NULL, err);
     KL_TRY(bind(b, matches, &args[MATCHES], err));
     KL_TRY(bind_rank(b, bind, score, PG_QUERY__SORT_BY_DIR__SORTBY_DESC, &args[TEXT_RANK], err));
     KL_TRY(bind_rank(b, bind, f->args[1], PG_QUERY__SORT_BY_DIR__SORTBY_ASC, &args[DISTANCE_RANK], err));

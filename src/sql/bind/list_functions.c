@@ -143,9 +143,7 @@ static enum kl_rc build_matches(struct kl_select_scope *s, const struct kl_list_
     KL_TRY(build_elements(s, fn, l));
     l->call.types[0] = kl_array_type(KL_TYPE(TEXT));
     l->call.columns = KL_ARENA_NEW(p->eb->arena, struct kl_expr *);
-    if (l->call.columns == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(l->call.columns != NULL, p->err);
     KL_TRY(kl_expr_slot(p->eb, 0, KL_TYPE(TEXT), false, &item, p->err));
     return kl_expr_cast(p->eb, item, l->call.types[0], 0, l->call.columns, p->err);
 }
@@ -163,9 +161,7 @@ static enum kl_rc build_options(struct kl_select_scope *s, const struct kl_list_
     struct kl_expr *args[2];
     KL_TRY(build_unnest(s, fn, l));
     l->call.columns = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, KL_LEN(patterns));
-    if (l->call.columns == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(l->call.columns != NULL, p->err);
     KL_TRY(kl_expr_slot(p->eb, 0, l->call.types[0], true, &args[0], p->err));
     for (size_t i = 0; i < KL_LEN(patterns); i++) {
         l->call.types[i] = KL_TYPE(TEXT);
@@ -246,9 +242,7 @@ enum kl_rc kl_sql__bind_list_args(struct kl_select_scope *s, kl_sql__bind_fn *bi
     int at = kl_sql__at(&s->binder, f->location);
     KL_TRY(kl_sql__named_args(f, &s->planner->scratch, at, &nodes, ret_n, s->planner->err));
     *ret = KL_ARENA_ARRAY(&s->planner->scratch, struct kl_expr *, *ret_n + 1);
-    if (*ret == NULL) {
-        return kl_sql__no_memory(s->planner->err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, s->planner->err);
     for (size_t i = 0; i < *ret_n; i++) {
         KL_TRY(bind(&s->binder, nodes[i], &(*ret)[i], s->planner->err));
     }
@@ -265,9 +259,7 @@ enum kl_rc kl_sql__build_list(struct kl_select_scope *s, const struct kl_list_fu
     ret->names = fn->columns[0] != NULL ? fn->columns : NULL;
     ret->args = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, n + 1);
     ret->call.types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, KL_LEN(fn->columns));
-    if (ret->args == NULL || ret->call.types == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(ret->args != NULL && ret->call.types != NULL, p->err);
     memcpy(ret->args, args, n * sizeof(*args));
     if (fn->source != NULL) {
         KL_TRY(kl_expr_call(p->eb, kl_slice_str(fn->source), args, n, 0, ret->args, p->err));
@@ -290,9 +282,7 @@ enum kl_rc kl_planner__new_list(
     struct kl_select *sel = &q->select;
     sel->output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, n_args);
     sel->cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, n_args);
-    if (list == NULL || calls == NULL || sel->output == NULL || sel->cols == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(list != NULL && calls != NULL && sel->output != NULL && sel->cols != NULL, p->err);
     *list = (struct kl_step_list){.calls = calls, .n_calls = n, .per_row = per_row};
     for (size_t i = 0; i < n; i++) {
         calls[i] = lists[i].call;

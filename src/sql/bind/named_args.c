@@ -38,9 +38,7 @@ static enum kl_rc new_literal(const char *text, struct kl_arena *arena, PgQuery_
     PgQuery__AConst *constant = KL_ARENA_NEW(arena, PgQuery__AConst);
     PgQuery__String *value = KL_ARENA_NEW(arena, PgQuery__String);
     *ret = KL_ARENA_NEW(arena, PgQuery__Node);
-    if (constant == NULL || value == NULL || *ret == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(constant != NULL && value != NULL && *ret != NULL, err);
     pg_query__node__init(*ret);
     pg_query__a__const__init(constant);
     pg_query__string__init(value);
@@ -77,9 +75,7 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
     *ret = f->args;
     *ret_n = f->n_args;
     if (casts_name(f)) {
-        if (!(*ret = KL_ARENA_ARRAY(arena, PgQuery__Node *, f->n_args))) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC((*ret = KL_ARENA_ARRAY(arena, PgQuery__Node *, f->n_args)), err);
         memcpy(*ret, f->args, f->n_args * sizeof(**ret));
         (*ret)[0] = f->args[0]->type_cast->arg;
     }
@@ -92,9 +88,7 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
         s++;
     }
     PgQuery__Node **args = KL_ARENA_ARRAY(arena, PgQuery__Node *, NAMED_MAX);
-    if (args == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(args != NULL, err);
     memset(args, 0, NAMED_MAX * sizeof(*args));
 
     bool ok = s < end && place_args(f, s, args);

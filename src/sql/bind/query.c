@@ -47,9 +47,7 @@ bool kl_planner__may_repeat(const struct kl_planner *p, const struct kl_expr *e)
 
 enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_block *like, struct kl_query_block **ret) {
     *ret = KL_ARENA_NEW(&p->scratch, struct kl_query_block);
-    if (*ret == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, p->err);
     KL_TRY(kl_planner__charge(p, 100));
     if (like != NULL) {
         **ret = *like;
@@ -60,9 +58,7 @@ enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_blo
 enum kl_rc kl_planner__new_relation(
     struct kl_planner *p, struct kl_table *t, const struct kl_query_block *q, struct kl_relation **ret) {
     struct kl_relation *r = KL_ARENA_NEW(&p->scratch, struct kl_relation);
-    if (r == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(r != NULL, p->err);
     if (p->n_relations >= KL_RELATIONS_MAX) {
         return kl_planner__too_many(p, "a statement", KL_RELATIONS_MAX, "tables and derived tables");
     }
@@ -140,9 +136,7 @@ enum kl_rc kl_planner__retain_subquery(
     struct kl_planner *p, const struct kl_query_block *q, const struct kl_expr *node, struct kl_expr **outer_params) {
     struct kl_subquery_block *block = KL_ARENA_NEW(&p->scratch, struct kl_subquery_block);
     struct reading identity = {.mapping = {.planner = p, .variable = note_relation}};
-    if (block == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(block != NULL, p->err);
     *block = (struct kl_subquery_block){p->subqueries, node->query, *q, outer_params};
     p->subqueries = block;
     return kl_mapping__select(&identity.mapping, &block->query.select); /* its arrays may be on the caller's stack */
@@ -155,9 +149,7 @@ enum kl_rc kl_conditions__append(struct kl_planner *p, struct kl_conditions *to,
         return KL_OK;
     }
     struct kl_condition *list = KL_ARENA_ARRAY(&p->scratch, struct kl_condition, to->n + more.n);
-    if (list == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(list != NULL, p->err);
     KL_TRY(kl_planner__charge(p, to->n + more.n));
     for (size_t i = 0; i < to->n + more.n; i++) {
         list[i] = i < to->n ? to->list[i] : more.list[i - to->n];
@@ -209,9 +201,7 @@ bool kl_sql__compares_exactly(struct kl_type a, struct kl_type b) {
 enum kl_rc kl_planner__copy_node(struct kl_planner *p, const struct kl_expr *e, struct kl_expr **ret) {
     struct kl_expr *copy = KL_ARENA_NEW(p->eb->arena, struct kl_expr);
     struct kl_expr **args = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, e->n_args);
-    if (copy == NULL || args == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(copy != NULL && args != NULL, p->err);
     *copy = *e;
     copy->args = memcpy(args, e->args, e->n_args * sizeof(*args));
     *ret = copy;
@@ -271,9 +261,7 @@ static void *copy_array(struct kl_mapping *m, const void *from, size_t n, size_t
 
 static enum kl_rc map_list(struct kl_mapping *m, const struct kl_expr ***list, size_t n) {
     *list = copy_array(m, *list, n, sizeof(**list));
-    if (*list == NULL) {
-        return kl_sql__no_memory(m->planner->err);
-    }
+    KL_TRY_ALLOC(*list != NULL, m->planner->err);
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_mapping__expr(m, &(*list)[i]));
     }
@@ -282,9 +270,7 @@ static enum kl_rc map_list(struct kl_mapping *m, const struct kl_expr ***list, s
 
 static enum kl_rc map_keys(struct kl_mapping *m, const struct kl_order_key **list, size_t n) {
     struct kl_order_key *keys = copy_array(m, *list, n, sizeof(*keys));
-    if (keys == NULL) {
-        return kl_sql__no_memory(m->planner->err);
-    }
+    KL_TRY_ALLOC(keys != NULL, m->planner->err);
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_mapping__expr(m, &keys[i].expr));
     }
@@ -304,9 +290,7 @@ static enum kl_rc map_call(struct kl_mapping *m, struct kl_agg *call) {
 static enum kl_rc map_stages(struct kl_mapping *m, const struct kl_stages **stages) {
     struct kl_stages *s = copy_array(m, *stages, 1, sizeof(*s));
     struct kl_window *windows = copy_array(m, (*stages)->windows, (*stages)->n_windows, sizeof(*windows));
-    if (s == NULL || windows == NULL) {
-        return kl_sql__no_memory(m->planner->err);
-    }
+    KL_TRY_ALLOC(s != NULL && windows != NULL, m->planner->err);
     for (size_t i = 0; i < s->n_windows; i++) {
         KL_TRY(map_call(m, &windows[i].call));
         KL_TRY(kl_mapping__expr(m, &windows[i].distance));
@@ -323,9 +307,7 @@ static enum kl_rc map_stages(struct kl_mapping *m, const struct kl_stages **stag
 
 static enum kl_rc map_locks(struct kl_mapping *m, struct kl_select *s) {
     struct kl_row_lock *locks = copy_array(m, s->locks, s->n_locks, sizeof(*locks));
-    if (locks == NULL) {
-        return kl_sql__no_memory(m->planner->err);
-    }
+    KL_TRY_ALLOC(locks != NULL, m->planner->err);
     for (size_t i = 0; i < s->n_locks; i++) {
         KL_TRY(kl_mapping__expr(m, &locks[i].seq));
     }
@@ -350,9 +332,7 @@ enum kl_rc kl_mapping__select(struct kl_mapping *m, struct kl_select *s) {
     }
 
     s->aggs = copy_array(m, s->aggs, s->n_aggs, sizeof(*s->aggs));
-    if (s->aggs == NULL) {
-        return kl_sql__no_memory(m->planner->err);
-    }
+    KL_TRY_ALLOC(s->aggs != NULL, m->planner->err);
     for (size_t i = 0; i < s->n_aggs; i++) {
         KL_TRY(map_call(m, &s->aggs[i]));
     }

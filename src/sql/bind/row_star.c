@@ -51,18 +51,14 @@ enum kl_rc kl_scope__expand_row_stars(struct kl_select_scope *s) {
 
         PgQuery__SelectStmt *stmt = KL_ARENA_NEW(&p->scratch, PgQuery__SelectStmt);
         PgQuery__Node **list = KL_ARENA_ARRAY(&p->scratch, PgQuery__Node *, s->stmt->n_target_list + row->n);
-        if (stmt == NULL || list == NULL) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(stmt != NULL && list != NULL, p->err);
         *stmt = *s->stmt;
         stmt->target_list = memcpy(list, before, i * sizeof(*list));
         memcpy(list + i + row->n, before + i + 1, (stmt->n_target_list - i - 1) * sizeof(*list));
         stmt->n_target_list = stmt->n_target_list + row->n - 1;
         for (size_t k = 0; k < row->n; k++) {
             list[i + k] = field_target(s, before[i], row, k);
-            if (list[i + k] == NULL) {
-                return kl_sql__no_memory(p->err);
-            }
+            KL_TRY_ALLOC(list[i + k] != NULL, p->err);
         }
         s->stmt = stmt;
     }

@@ -43,12 +43,10 @@ enum kl_rc kl_sql__bind_whole_row(
     struct kl_binder *b, const struct kl_scope_item *item, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, item->n_columns + 1);
     struct kl_fields *fields;
-    if (args == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(args != NULL, err);
     KL_TRY(kl_fields_new(item->n_columns, b->eb.arena, &fields, err));
     if (item->type_name != NULL && (fields->name = kl_arena_printf(b->eb.arena, "%s", item->type_name)) == NULL) {
-        return kl_sql__no_memory(err);
+        return kl_fail_memory(err);
     }
 
     fields->n = 0;
@@ -86,9 +84,7 @@ enum kl_rc kl_sql__bind_fields(struct kl_binder *b, kl_sql__bind_fn *bind, const
         return kl_fail(err, KL_E_TOO_LARGE, "a row can have at most %d fields", KL_RECORD_FIELDS_MAX);
     }
     struct kl_expr **args = *ret = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n + 1);
-    if (args == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(args != NULL, err);
 
     n = 0;
     for (size_t i = 0; i < r->n_args; i++) {
@@ -116,9 +112,7 @@ enum kl_rc kl_sql__bind_row(
     KL_TRY(kl_fields_new(n, b->eb.arena, &fields, err));
     for (size_t i = 0; i < n; i++) {
         const char *name = kl_arena_printf(b->eb.arena, "f%zu", i + 1);
-        if (name == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(name != NULL, err);
         fields->items[i].name = kl_slice_str(name);
     }
     return build_record(b, fields, args, ret, err);

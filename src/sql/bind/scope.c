@@ -34,9 +34,7 @@ static enum kl_rc reserve_columns(struct kl_select_scope *s, size_t more) {
         return kl_planner__too_many(s->planner, "a join", COLUMNS_MAX, "columns");
     }
     KL_TRY(kl_planner__charge(s->planner, n));
-    if (list == NULL) {
-        return kl_sql__no_memory(s->planner->err);
-    }
+    KL_TRY_ALLOC(list != NULL, s->planner->err);
     for (size_t i = 0; i < s->n_columns; i++) {
         list[i] = s->columns[i];
     }
@@ -68,9 +66,7 @@ enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *
 
 enum kl_rc kl_scope__copy_columns(struct kl_select_scope *s, size_t from, size_t to, struct kl_scope_item *item) {
     item->columns = KL_ARENA_ARRAY(&s->planner->scratch, struct kl_scope_column, to - from + 1);
-    if (item->columns == NULL) {
-        return kl_sql__no_memory(s->planner->err);
-    }
+    KL_TRY_ALLOC(item->columns != NULL, s->planner->err);
     for (size_t i = from; i < to; i++) {
         if (!s->columns[i]->is_system) {
             item->columns[item->n_columns++] = *s->columns[i];
@@ -122,9 +118,7 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], PgQu
     bool is_right = kind == PG_QUERY__JOIN_TYPE__JOIN_RIGHT;
     struct kl_scope_column *merged = KL_ARENA_NEW(&p->scratch, struct kl_scope_column);
     struct kl_expr *pair[] = {l->expr, r->expr}, *equal;
-    if (merged == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(merged != NULL, p->err);
     kl_scope__record_use(l, -1, 0);
     kl_scope__record_use(r, -1, 0);
     const struct kl_user_type *domain = kl_expr_common_domain(pair, 2);
@@ -352,9 +346,7 @@ enum kl_rc kl_scope__star(
         return fail_reference(s, ref, s->planner->err);
     }
     *ret = KL_ARENA_ARRAY(&s->planner->scratch, const struct kl_scope_column *, n + 1);
-    if (*ret == NULL) {
-        return kl_sql__no_memory(s->planner->err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, s->planner->err);
     *ret_n = 0;
     for (size_t i = 0; i < n; i++) {
         const struct kl_scope_column *c = item != NULL ? &item->columns[i] : s->columns[i];

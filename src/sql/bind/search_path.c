@@ -127,9 +127,7 @@ enum kl_rc kl_sql_follow_path(
         }
     }
     const char *path = kl_sql_finish_path(&names, arena);
-    if (path == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(path != NULL, err);
 
     const bool uses_connection = s->connection != NULL && !s->in_view;
     s->ns = kl_slice_str(path);
@@ -141,7 +139,7 @@ enum kl_rc kl_sql_follow_path(
         s->ns = kl_arena_dup(arena, s->ns);
         s->in_view = false;
     }
-    return s->ns.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return s->ns.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 struct kl_session kl_sql_name_session(const struct kl_session *caller, const char *definition_ns) {

@@ -78,9 +78,7 @@ static enum kl_rc add_level(struct kl_select_scope *s, struct calls *c, size_t l
     struct kl_relation *r;
     size_t n = 0;
     bool is_volatile = false;
-    if (lists == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(lists != NULL, p->err);
     for (size_t i = 0; i < c->n; i++) {
         const struct kl_expr *e = c->list[i].placeholder;
         if (c->list[i].level == level) {
@@ -195,9 +193,7 @@ static enum kl_rc to_inner_output(struct kl_mapping *m, const struct kl_expr *e,
 /* Moves DISTINCT to the outer query, and removes the ORDER BY of the inner one. Its stages must be a private copy. */
 static enum kl_rc move_distinct(struct kl_planner *p, struct kl_select *inner, struct kl_select *outer) {
     struct kl_stages *from = (struct kl_stages *)inner->stages, *to = KL_ARENA_NEW(&p->scratch, struct kl_stages);
-    if (to == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(to != NULL, p->err);
     inner->n_order = inner->n_order_requested = 0;
     if (from == NULL) {
         return KL_OK;
@@ -229,9 +225,7 @@ static enum kl_rc split_query(struct kl_planner *p, struct kl_query_block *q, bo
     sel->n_output = 0;
     sel->output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, INNER_OUTPUTS_MAX);
     sel->cols = split.cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, INNER_OUTPUTS_MAX);
-    if (sel->output == NULL || sel->cols == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(sel->output != NULL && sel->cols != NULL, p->err);
     KL_TRY(kl_mapping__select(&split.mapping, &q->select));
     q->select.limit = sel->limit;
     q->select.offset = sel->offset;
@@ -244,9 +238,7 @@ enum kl_rc kl_sql__expand_set_calls(struct kl_select_scope *s) {
     const struct kl_select *sel = &s->query->select;
     struct calls *c = KL_ARENA_NEW(&p->scratch, struct calls);
     bool in_keys;
-    if (c == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(c != NULL, p->err);
     c->mapping = (struct kl_mapping){.planner = p, .node = to_value};
     if (sel->stages != NULL) {
         KL_TRY(collect_inputs(c, sel->stages));

@@ -128,9 +128,7 @@ enum kl_rc kl_from__add_self_reference(const struct kl_from_side *to, struct kl_
     struct kl_scope_item item = self->row;
     struct kl_type *types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, item.n_columns + 1);
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns + 1);
-    if (item.columns == NULL || types == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(item.columns != NULL && types != NULL, p->err);
     for (size_t i = 0; i < item.n_columns; i++) {
         item.columns[i] = self->row.columns[i];
         types[i] = kl_expr__is_unknown(item.columns[i].expr) ? KL_TYPE(TEXT) : carried_type(item.columns[i].expr->type);
@@ -248,9 +246,7 @@ enum kl_rc kl_from__add_set_operation(const struct kl_from_side *to, kl_from__op
         .queries = KL_ARENA_ARRAY(&p->scratch, struct kl_query_block *, n),
         .items = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_item, n),
         .column = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, n)};
-    if (a.queries == NULL || a.items == NULL || a.column == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(a.queries != NULL && a.items != NULL && a.column != NULL, p->err);
 
     while (w != NULL && !(w->self != NULL && w->item->ctequery->select_stmt == u && is_union(u))) {
         w = w->next;

@@ -241,9 +241,7 @@ static enum kl_rc restrict_relation(struct kl_planner *p, struct kl_conditions *
 static enum kl_rc derive_from_or(struct kl_planner *p, const struct kl_query_block *q, kl_relation_set set,
     const struct kl_expr *e, struct kl_conditions *to) {
     struct kl_conditions *arms = KL_ARENA_ARRAY(&p->scratch, struct kl_conditions, e->n_args);
-    if (arms == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(arms != NULL, p->err);
     KL_TRY(kl_planner__charge(p, e->size));
     for (uint32_t a = 0; a < e->n_args; a++) {
         KL_TRY(kl_conditions__add(p, &arms[a], e->args[a]));
@@ -293,9 +291,7 @@ static enum kl_rc derive_from_left_joins(struct kl_planner *p, struct kl_query_b
         }
         if (on.n > r->on.n) {
             struct kl_relation *copy = KL_ARENA_NEW(&p->scratch, struct kl_relation);
-            if (copy == NULL) {
-                return kl_sql__no_memory(p->err);
-            }
+            KL_TRY_ALLOC(copy != NULL, p->err);
             *copy = *r;
             copy->on = on;
             q->relations[i] = copy;
@@ -477,9 +473,7 @@ static enum kl_rc push_max_rank(struct kl_planner *p, const struct kl_push *to, 
     }
 
     struct kl_stages *limited = KL_ARENA_NEW(p->eb->arena, struct kl_stages);
-    if (limited == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(limited != NULL, p->err);
     *limited = *sel->stages;
     limited->max_rank = bound;
     limited->limited_window = output->index - sel->n_aggs;
@@ -502,9 +496,7 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
             return KL_OK; /* The empty grouping set returns a row even if WHERE rejects all rows. */
         }
     }
-    if (inside == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(inside != NULL, p->err);
     for (size_t i = 0; i < all.n; i++) {
         const struct kl_condition *one = &all.list[i];
         KL_TRY(push_max_rank(p, to, one->expr));

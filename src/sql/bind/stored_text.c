@@ -20,7 +20,7 @@ enum kl_rc kl_sql__as_select(struct kl_slice expr, struct kl_arena *arena, char 
     KL_TRY(kl_sql__plain_text(expr, arena, &plain, err));
     /* the newline terminates a trailing comment in the expression */
     *ret = kl_arena_printf(arena, KL_STORED_PREFIX "%s\n)", plain);
-    return *ret ? KL_OK : kl_sql__no_memory(err);
+    return *ret ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_sql__parse_stored(struct kl_slice expr, struct kl_arena *arena, PgQuery__ParseResult **ret_tree,

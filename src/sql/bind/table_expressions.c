@@ -67,9 +67,7 @@ enum kl_rc kl_sql_bind_generated(const struct kl_table *t, const char *sql, stru
 /* Binds the generated columns and the indexes of a table. */
 static enum kl_rc bind_all(const struct kl_table *t, struct kl_table_expressions *all, struct kl_err *err) {
     all->generated = KL_ARENA_ARRAY(&all->arena, struct kl_expr *, t->n_cols);
-    if (all->generated == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(all->generated != NULL, err);
     for (size_t i = 0; i < t->n_cols; i++) {
         const struct kl_column *c = &t->cols[i];
         if (c->def.kind == KL_DEFAULT_GENERATED) {

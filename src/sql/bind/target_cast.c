@@ -64,16 +64,14 @@ enum kl_rc kl_sql__cast_untyped(
 
     PgQuery__Node *n = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_TYPE_CAST);
     PgQuery__TypeCast *c = n ? KL_ARENA_NEW(b->eb.arena, PgQuery__TypeCast) : NULL;
-    if (!c) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(c, err);
     pg_query__type_cast__init(c);
     c->arg = val;
     c->type_name = type_node(b, type);
     c->location = text ? val->a_const->location : val->param_ref->location;
     n->type_cast = c;
     *ret = n;
-    return c->type_name ? KL_OK : kl_sql__no_memory(err);
+    return c->type_name ? KL_OK : kl_fail_memory(err);
 }
 
 void kl_sql__defer_target_cast(PgQuery__ResTarget *entry) {

@@ -184,9 +184,7 @@ static enum kl_rc append(struct order *o, struct action *a) {
 enum kl_rc kl_sql__order_actions(const struct kl_parser *p, struct kl_slice table, const struct kl_sql_piece *pieces,
     size_t n, struct kl_sql_piece *ret) {
     struct action *actions = KL_ARENA_ARRAY(p->arena, struct action, n);
-    if (actions == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(actions != NULL, p->err);
 
     /* An action ends where the next one starts. Inline constraints belong to the action that adds their column. */
     const char *end = p->stmt.ptr + p->stmt.len;

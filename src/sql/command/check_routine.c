@@ -148,9 +148,7 @@ enum kl_rc kl_sql__check_new_function(struct kl_parser *p, const struct kl_funct
             return KL_OK; /* the statement fails when it runs */
         }
         f.definition = kl_arena_printf(p->arena, "%s SET search_path = '%s'", f.definition, ns->name);
-        if (f.definition == NULL) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(f.definition != NULL, p->err);
     }
     if (strcmp(f.result, "trigger") == 0) {
         return p->plan->replace ? check_existing_triggers(p, &f) : KL_OK;

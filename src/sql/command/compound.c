@@ -81,9 +81,7 @@ static enum kl_rc split_names(struct pieces *x, bool are_routines) {
         kl_buf_slice(&text, tail);
         struct kl_slice copy = text.failed ? KL_SLICE_NONE : kl_arena_dup(p->arena, kl_buf_view(&text));
         kl_buf_deinit(&text);
-        if (copy.ptr == NULL) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(copy.ptr != NULL, p->err);
         KL_TRY(add(x, (struct kl_sql_piece){.text = copy}));
     } while (kl_sql__take_punct(p, ','));
     return KL_OK;
@@ -152,9 +150,7 @@ enum kl_rc kl_sql_split_compound(
         return KL_OK;
     }
     *ret = KL_ARENA_ARRAY(arena, struct kl_sql_piece, x.n);
-    if (*ret == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, err);
     if (alters) {
         KL_TRY(kl_sql__order_actions(p, table, all, x.n, *ret));
     } else {

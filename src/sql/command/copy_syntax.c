@@ -53,7 +53,7 @@ static enum kl_rc take_null(struct kl_parser *p, struct kl_plan_copy *c) {
     kl_sql__take(p, "as");
     KL_TRY(kl_sql__take_string(p, &text));
     c->null_text = kl_arena_printf(p->arena, "%.*s", KL_FMT(text));
-    return c->null_text != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return c->null_text != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 static enum kl_rc take_encoding(struct kl_parser *p, struct kl_copy_clauses *c) {
@@ -146,7 +146,7 @@ static enum kl_rc take_postgres_option(struct kl_parser *p, struct kl_copy_claus
 static enum kl_rc take_layout(struct kl_parser *p, struct kl_plan_copy *c) {
     struct kl_copy_layout *layout = KL_ARENA_NEW(p->arena, struct kl_copy_layout);
     struct kl_slice json;
-    KL_TRY(layout != NULL ? kl_sql__take_string(p, &json) : kl_sql__no_memory(p->err));
+    KL_TRY(layout != NULL ? kl_sql__take_string(p, &json) : kl_fail_memory(p->err));
     c->layout = layout;
     return kl_copy_layout_decode(layout, json, p->arena, p->err);
 }

@@ -22,9 +22,7 @@ static enum kl_rc start_plan(struct kl_parser *p, enum kl_plan_kind kind) {
 static enum kl_rc begin(struct kl_parser *p, enum kl_plan_kind kind) {
     KL_TRY(start_plan(p, kind));
     struct kl_allow_change *change = p->plan->allowed = KL_ARENA_NEW(p->arena, struct kl_allow_change);
-    if (change == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(change != NULL, p->err);
 
     struct kl_table_name name;
     KL_TRY(kl_sql__take_new_table(p, &name));
@@ -35,9 +33,7 @@ static enum kl_rc begin(struct kl_parser *p, enum kl_plan_kind kind) {
     change->ns = kl_arena_dup(p->arena, name.ns);
     change->entry.name = kl_arena_dup(p->arena, name.name);
     change->drops = kind == KL_PLAN_DROP_ALLOWED_STATEMENT;
-    if (change->ns.ptr == NULL || change->entry.name.ptr == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(change->ns.ptr != NULL && change->entry.name.ptr != NULL, p->err);
     return kl_sql__table_label(p, &name, &p->plan->name);
 }
 
@@ -91,7 +87,7 @@ enum kl_rc kl_sql__parse_allow(struct kl_parser *p) {
     }
     entry->key = kl_arena_dup(p->arena, kl_request_key_view(&key));
     entry->texts = kl_arena_dup(p->arena, kl_buf_view(&texts));
-    return texts.failed || entry->key.ptr == NULL || entry->texts.ptr == NULL ? kl_sql__no_memory(p->err) : KL_OK;
+    return texts.failed || entry->key.ptr == NULL || entry->texts.ptr == NULL ? kl_fail_memory(p->err) : KL_OK;
 }
 
 enum kl_rc kl_sql__parse_drop_allowed(struct kl_parser *p) {
@@ -143,9 +139,7 @@ static enum kl_rc take_table_operations(struct kl_parser *p, struct kl_plan_gran
     g->object = KL_GRANT_ON_TABLE;
     g->name = (struct kl_qualified){t->ns, t->name};
     g->change.on_columns = KL_ARENA_ARRAY(p->arena, uint8_t, t->n_cols);
-    if (g->change.on_columns == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(g->change.on_columns != NULL, p->err);
     do {
         KL_TRY(take_operation(&list, t, &g->change));
     } while (kl_sql__take_punct(&list, ','));
@@ -214,16 +208,14 @@ static enum kl_rc take_call(struct kl_parser *p, struct kl_plan_grant *g) {
     g->name = (struct kl_qualified){found.ns, f->name};
     g->signature = kl_arena_dup(p->arena, kl_slice_str(f->signature)).ptr;
     g->allowed_arguments = kl_arena_dup(p->arena, kl_buf_view(&list));
-    return list.failed || g->signature == NULL || g->allowed_arguments.ptr == NULL ? kl_sql__no_memory(p->err) : KL_OK;
+    return list.failed || g->signature == NULL || g->allowed_arguments.ptr == NULL ? kl_fail_memory(p->err) : KL_OK;
 }
 
 /* Parses the rest of ALLOW or DISALLOW into a plan with one object. */
 static enum kl_rc parse_operations(struct kl_parser *p, enum kl_plan_kind kind) {
     KL_TRY(start_plan(p, kind));
     struct kl_plan_grant *g = KL_ARENA_NEW(p->arena, struct kl_plan_grant);
-    if (g == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(g != NULL, p->err);
     g->change = (struct kl_privilege_change){.is_allow = true, .revokes = kind == KL_PLAN_REVOKE};
     KL_TRY(kl_sql__take(p, "call") ? take_call(p, g) : take_table_operations(p, g));
     KL_TRY(kl_sql__need_end(p));

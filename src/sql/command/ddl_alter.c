@@ -60,7 +60,7 @@ static enum kl_rc missing_value(
             KL_FMT(c->name));
     }
     KL_TRY(kl_sql_eval_default(&as_column, e, &ev, &v, p->err));
-    return kl_val_dup(p->arena, &v, ret) ? KL_OK : kl_sql__no_memory(p->err);
+    return kl_val_dup(p->arena, &v, ret) ? KL_OK : kl_fail_memory(p->err);
 }
 
 static enum kl_rc need_stored(struct kl_parser *p, const struct kl_table *t) {
@@ -71,9 +71,7 @@ static enum kl_rc need_stored(struct kl_parser *p, const struct kl_table *t) {
 static enum kl_rc add_key(
     struct kl_parser *p, const struct kl_table *t, struct kl_key_columns columns, struct kl_alter *a) {
     struct kl_key_columns *key = KL_ARENA_NEW(p->arena, struct kl_key_columns);
-    if (!key) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(key, p->err);
     KL_TRY(need_stored(p, t));
     *key = columns;
     for (size_t i = 0; i < key->n; i++) {
@@ -124,9 +122,7 @@ static enum kl_rc take_used_index(
         ret->names[ret->n] = kl_slice_str(t->cols[x->cols[ret->n]].name);
     }
     struct kl_slice *included = KL_ARENA_ARRAY(p->arena, struct kl_slice, KL_INDEX_PARTS_MAX);
-    if (included == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(included != NULL, p->err);
     const struct kl_index_declaration declared = kl_index_declaration(t, x);
     ret->included = kl_index_included(&declared, included);
     a->new_name = a->new_name.len > 0 ? a->new_name : kl_slice_str(x->name);
@@ -176,9 +172,7 @@ static enum kl_rc add_constraint(
         struct kl_foreign_key_def *key = KL_ARENA_NEW(p->arena, struct kl_foreign_key_def);
         a->op = KL_ALTER_ADD_FOREIGN_KEY;
         a->foreign_key = key;
-        if (!key) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(key, p->err);
         if (!is_inline) {
             return kl_sql__take_foreign_key(p, a->new_name, key);
         }
@@ -553,7 +547,7 @@ static enum kl_rc use_cast(struct kl_parser *p, const struct kl_column *c, struc
     kl_column_type_text(kl_type_unmodified(to), &sql);
     p->plan->text = sql.failed ? KL_SLICE_NONE : kl_arena_dup(p->arena, kl_buf_view(&sql));
     kl_buf_deinit(&sql);
-    return p->plan->text.ptr != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return p->plan->text.ptr != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Adds a USING expression if the cast of column c depends on the session's time zone. Without one, values are cast when
@@ -779,9 +773,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
     struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
-    if (!a) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(a, p->err);
     kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
     const struct kl_parser start = *p;
     bool if_exists = kl_sql__take(p, "if exists");

@@ -105,7 +105,7 @@ static enum kl_rc parse_type_tokens(struct kl_parser *p, struct kl_parser from, 
         kl_buf_slice(&name, end == NULL ? kl_sql__tok_body(&from.tok) : from.tok.text);
         end = from.tok.text.ptr + from.tok.text.len;
     }
-    enum kl_rc rc = name.failed ? kl_sql__no_memory(p->err) : kl_type_parse(kl_buf_view(&name), ret, p->err);
+    enum kl_rc rc = name.failed ? kl_fail_memory(p->err) : kl_type_parse(kl_buf_view(&name), ret, p->err);
     if (rc != KL_OK && p->err != NULL) {
         p->err->position = at;
     }

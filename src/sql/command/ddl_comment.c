@@ -170,7 +170,7 @@ static enum kl_rc comment_routine(struct kl_parser *p, enum kl_routine_kind kind
     KL_TRY(kl_sql__take_commented_function(p, kind));
     KL_TRY(comment_text(p, a));
     p->plan->routine->function.comment = kl_arena_printf(p->arena, "%.*s", KL_FMT(a->comment));
-    return p->plan->routine->function.comment != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return p->plan->routine->function.comment != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
@@ -179,9 +179,7 @@ enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
     struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
     int at[2] = {0};
     bool view = false;
-    if (!a) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(a, p->err);
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to comment");
     }

@@ -92,9 +92,7 @@ static enum kl_rc insert_check(struct draft *d, struct kl_slice name, const char
     for (unsigned n = 0; stored != NULL && (stored[0] == '\0' || find_check(d, kl_slice_str(stored)) >= 0); n++) {
         stored = kl_arena_printf(p->arena, "%.*s_check%.0u", KL_FMT(kl_utf8_cut(d->name, 55)), n);
     }
-    if (stored == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(stored != NULL, p->err);
 
     size_t at = d->domain.n_checks++;
     for (; at > 0 && strcmp(d->checks[at - 1].name, stored) > 0; at--) {
@@ -178,9 +176,7 @@ enum kl_rc kl_sql__parse_create_domain(struct kl_parser *p) {
     KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_CREATE_TYPE, KL_TYPE_OP_CREATE));
     KL_TRY(kl_sql__check_type_name(p->plan->type_change->name, p->err));
     struct draft *d = new_draft(p, &(struct kl_domain){.default_sql = ""});
-    if (d == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(d != NULL, p->err);
     kl_sql__take(p, "as");
     KL_TRY(take_base_type(p, &d->domain.base));
     return take_clauses(d);
@@ -289,9 +285,7 @@ enum kl_rc kl_sql__parse_alter_domain(struct kl_parser *p) {
 
     const struct kl_user_type *copy = kl_user_type_dup(type, p->arena);
     struct draft *d = copy != NULL ? new_draft(p, copy->domain) : NULL;
-    if (d == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(d != NULL, p->err);
     KL_TRY(take_action(d));
     return kl_sql__need_end(p);
 }

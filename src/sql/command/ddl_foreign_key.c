@@ -192,7 +192,7 @@ static enum kl_rc take_constraint(struct kl_parser *p, struct kl_qualified *ret,
             ret->ns = kl_arena_dup(p->arena, kl_slice_str(t->ns)).ptr;
             ret->name = kl_arena_dup(p->arena, key ? kl_slice_str(key->name) : name.name).ptr;
             *ret_deferrable = key && key->rules.deferrable;
-            return ret->ns && ret->name ? KL_OK : kl_sql__no_memory(p->err);
+            return ret->ns && ret->name ? KL_OK : kl_fail_memory(p->err);
         }
     }
     return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, name.position,
@@ -203,9 +203,7 @@ enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p) {
     struct kl_plan_constraints *c = KL_ARENA_NEW(p->arena, struct kl_plan_constraints);
     struct kl_qualified *keys = KL_ARENA_ARRAY(p->arena, struct kl_qualified, KEYS_MAX);
     const char *immediate = NULL;
-    if (!c || !keys) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(c && keys, p->err);
     kl_sql__start_plan(p, KL_PLAN_SET_CONSTRAINTS);
     p->plan->constraints = c;
     c->keys = keys;

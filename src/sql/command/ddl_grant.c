@@ -124,9 +124,7 @@ static enum kl_rc add_entry(struct grant *g, struct kl_plan_grant entry) {
     struct kl_plan_grant *copy = KL_ARENA_NEW(g->parser->arena, struct kl_plan_grant);
     entry.name.ns = kl_arena_dup(g->parser->arena, kl_slice_str(entry.name.ns)).ptr;
     entry.name.name = kl_arena_dup(g->parser->arena, kl_slice_str(entry.name.name)).ptr;
-    if (copy == NULL || entry.name.ns == NULL || entry.name.name == NULL) {
-        return kl_sql__no_memory(g->parser->err);
-    }
+    KL_TRY_ALLOC(copy != NULL && entry.name.ns != NULL && entry.name.name != NULL, g->parser->err);
     entry.change.revokes = g->revokes;
     entry.change.grantees = g->grantees;
     entry.next = g->parser->plan->grant;
@@ -141,9 +139,7 @@ static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
     KL_TRY(kl_sql__work(p->stmt.len + t->n_cols, p->err));
     KL_TRY(kl_sql__may_alter(p, t));
     uint8_t *on_columns = KL_ARENA_ARRAY(p->arena, uint8_t, t->n_cols);
-    if (on_columns == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(on_columns != NULL, p->err);
     unsigned on_table;
     KL_TRY(read_privileges(g, TABLE_PRIVILEGES, t, on_columns, &on_table));
 
@@ -203,9 +199,7 @@ static enum kl_rc check_function_grant(const struct grant *g) {
 
 static enum kl_rc add_function(struct grant *g, const char *ns, const struct kl_function *f) {
     const char *signature = kl_arena_dup(g->parser->arena, kl_slice_str(f->signature)).ptr;
-    if (signature == NULL) {
-        return kl_sql__no_memory(g->parser->err);
-    }
+    KL_TRY_ALLOC(signature != NULL, g->parser->err);
     return add_entry(
         g, (struct kl_plan_grant){.object = KL_GRANT_ON_FUNCTION, .name = {ns, f->name}, .signature = signature});
 }
@@ -290,9 +284,7 @@ static enum kl_rc read_sequence_privileges(const struct grant *g, uint8_t *ret) 
 static enum kl_rc add_sequences(struct grant *g, const struct kl_table *t) {
     struct kl_parser *p = g->parser;
     struct kl_privilege_change change = {.on_columns = KL_ARENA_ARRAY(p->arena, uint8_t, t->n_cols)};
-    if (change.on_columns == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(change.on_columns != NULL, p->err);
     KL_TRY(kl_sql__work(p->stmt.len + t->n_cols, p->err));
     KL_TRY(read_sequence_privileges(g, &change.on_table));
     if (g->grantees == 0) {

@@ -62,9 +62,7 @@ bool kl_sql__take_null_treatment(struct kl_parser *p) {
 
 static enum kl_rc take_included(struct kl_parser *p, struct kl_included *ret) {
     struct kl_slice *names = KL_ARENA_ARRAY(p->arena, struct kl_slice, KL_INCLUDED_MAX);
-    if (names == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(names != NULL, p->err);
     ret->names = names;
     KL_TRY(kl_sql__need_punct(p, '('));
     do {
@@ -93,9 +91,7 @@ enum kl_rc kl_sql__declare_key(struct kl_parser *p, const struct kl_table *t, co
         return KL_OK;
     }
     struct kl_index_declaration *d = KL_ARENA_NEW(p->arena, struct kl_index_declaration);
-    if (d == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(d != NULL, p->err);
 
     *d = (struct kl_index_declaration){
         .nulls_not_distinct = key->nulls_not_distinct, .n_keys = key->n, .n_parts = key->n + key->included.n};
@@ -117,9 +113,7 @@ enum kl_rc kl_sql__plan_index(
     struct kl_parser *p, struct kl_table *t, const struct kl_key_columns *key, struct kl_index_def def) {
     struct kl_slice *cols = KL_ARENA_ARRAY(p->arena, struct kl_slice, KL_INDEX_COLS_MAX);
     struct kl_index_def *ret = KL_ARENA_NEW(p->arena, struct kl_index_def);
-    if (!cols || !ret) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(cols && ret, p->err);
     for (size_t i = 0; i < key->n; i++) {
         if (key->names[i].len == 0) {
             continue; /* an expression */
@@ -215,9 +209,7 @@ static struct kl_table *table_of_index(const struct kl_cat *cat, const struct kl
 enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
-    if (!a) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(a, p->err);
     KL_TRY(check_role(p, "alter"));
     kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
     bool if_exists = kl_sql__take(p, "if exists");

@@ -116,7 +116,7 @@ static enum kl_rc take_value(struct kl_parser *p, struct clauses *c, struct kl_i
     c->expr = e;
     c->has_unsortable |= !kl_sql_is_key_type(e->type);
     *ret = e->type;
-    return part->name && part->expr ? KL_OK : kl_sql__no_memory(p->err);
+    return part->name && part->expr ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Consumes the name of a collation or operator class, and skips its schema. */
@@ -272,7 +272,7 @@ static enum kl_rc take_parameter(struct kl_parser *p, struct clauses *c) {
     kl_sql__advance(p);
     d->with = kl_arena_printf(
         p->arena, "%s%s%.*s=%.*s", d->with ? d->with : "", d->with ? "," : "", KL_FMT(name), KL_FMT(value));
-    return d->with ? KL_OK : kl_sql__no_memory(p->err);
+    return d->with ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Consumes a list in parentheses, which may end with a comma. */
@@ -394,9 +394,7 @@ static bool needs_declaration(const struct clauses *c) {
 enum kl_rc kl_sql__take_index_clauses(struct kl_parser *p, struct kl_table *t, struct kl_index_def def) {
     struct kl_index_declaration *d = KL_ARENA_NEW(p->arena, struct kl_index_declaration);
     struct clauses c = {.table = t, .declared = d, .def = def};
-    if (!d) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(d, p->err);
     KL_TRY(take_method(p, &c));
     KL_TRY(take_list(p, &c, take_key_part));
     if (kl_sql__take(p, "include")) {

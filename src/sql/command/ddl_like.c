@@ -120,9 +120,7 @@ static enum kl_rc copy_columns(struct copy *x, struct kl_table_def *ret) {
     const struct kl_table *t = x->source;
     struct kl_parser *p = x->parser;
     struct kl_column_def *cols = KL_ARENA_ARRAY(p->arena, struct kl_column_def, t->n_cols);
-    if (cols == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(cols != NULL, p->err);
     ret->cols = cols;
 
     for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
@@ -159,9 +157,7 @@ static enum kl_rc copy_columns(struct copy *x, struct kl_table_def *ret) {
 static enum kl_rc copy_checks(struct copy *x, struct kl_table_def *ret) {
     const struct kl_table *t = x->source;
     struct kl_check_def *checks = KL_ARENA_ARRAY(x->parser->arena, struct kl_check_def, t->n_checks + 1);
-    if (checks == NULL) {
-        return kl_sql__no_memory(x->parser->err);
-    }
+    KL_TRY_ALLOC(checks != NULL, x->parser->err);
     for (size_t i = 0; i < t->n_checks; i++) {
         const struct kl_check *k = &t->checks[i];
         KL_TRY(check_namespace(
@@ -192,9 +188,7 @@ static enum kl_rc copy_indexes(struct copy *x, struct kl_table_def *ret) {
     struct kl_index_declaration *declared = KL_ARENA_ARRAY(arena, struct kl_index_declaration, t->n_indexes + 1);
     struct kl_slice *names =
         KL_ARENA_ARRAY(arena, struct kl_slice, t->n_indexes * KL_INDEX_COLS_MAX + KL_INDEX_PARTS_MAX);
-    if (defs == NULL || declared == NULL || names == NULL) {
-        return kl_sql__no_memory(x->parser->err);
-    }
+    KL_TRY_ALLOC(defs != NULL && declared != NULL && names != NULL, x->parser->err);
 
     for (size_t i = 0; i < t->n_indexes; i++, names += KL_INDEX_COLS_MAX) {
         struct kl_index_def *def = &defs[i];
@@ -250,5 +244,5 @@ enum kl_rc kl_sql__take_like(struct kl_parser *p, struct kl_table_def *ret) {
     if (x.options & INDEXES) {
         KL_TRY(copy_indexes(&x, ret));
     }
-    return x.is_full ? kl_sql__no_memory(p->err) : KL_OK;
+    return x.is_full ? kl_fail_memory(p->err) : KL_OK;
 }

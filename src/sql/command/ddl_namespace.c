@@ -114,8 +114,7 @@ static enum kl_rc take_options(struct kl_parser *p, struct kl_buf *out) {
     kl_buf_putc(out, '}');
     KL_TRY(kl_sql__need_punct(p, ')'));
     KL_TRY(kl_sql__need_end(p));
-    return out->failed ? kl_sql__no_memory(p->err)
-                       : kl_sql__plan_dup(p->plan, kl_buf_view(out), &p->plan->text, p->err);
+    return out->failed ? kl_fail_memory(p->err) : kl_sql__plan_dup(p->plan, kl_buf_view(out), &p->plan->text, p->err);
 }
 
 static enum kl_rc parse_options(struct kl_parser *p) {

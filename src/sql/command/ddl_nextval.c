@@ -98,7 +98,7 @@ enum kl_rc kl_sql__qualify_sequences(struct kl_parser *p, struct kl_slice home, 
 
     kl_buf_puts(&out, copied);
     *sql = out.failed ? NULL : kl_arena_dup(&p->plan->arena, kl_buf_view(&out)).ptr;
-    return *sql != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return *sql != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__take_nextval(struct kl_parser *p, struct kl_default *ret) {

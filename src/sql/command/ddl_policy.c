@@ -80,9 +80,7 @@ static enum kl_rc take_target(struct kl_parser *p, const char **ret_name, const 
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to change policies");
     }
     p->plan->alter = KL_ARENA_NEW(p->arena, struct kl_alter);
-    if (p->plan->alter == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(p->plan->alter != NULL, p->err);
     KL_TRY(take_policy_name(p, ret_name));
     p->plan->alter->op = KL_ALTER_POLICY;
     KL_TRY(kl_sql__need(p, "on"));
@@ -227,16 +225,14 @@ static enum kl_rc warn_of_negation(struct kl_parser *p, const struct kl_table *t
         "a policy of %s tests for the absence of rows in %s, but sees only the rows that the caller can select; use a "
         "SECURITY DEFINER function to test all rows",
         reader->qualified.ptr, read->qualified.ptr);
-    return p->plan->notice != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return p->plan->notice != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Consumes [TO ..] [USING (..)] [WITH CHECK (..)], validates the resulting policy and stores it in the plan. Omitted
  * clauses keep their values from `base`. */
 static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy base) {
     struct kl_policy *policy = KL_ARENA_NEW(p->arena, struct kl_policy);
-    if (policy == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(policy != NULL, p->err);
     *policy = base;
     if (kl_sql__take(p, "to")) {
         KL_TRY(take_roles(p, policy));

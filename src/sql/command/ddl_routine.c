@@ -51,12 +51,12 @@ static enum kl_rc begin_definition(struct kl_parser *p, enum kl_plan_kind kind) 
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "%s requires the dba or system role", kl_plan_kind_name(kind));
     }
     p->plan->routine = KL_ARENA_NEW(p->arena, struct kl_plan_routine);
-    return p->plan->routine != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return p->plan->routine != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 static enum kl_rc store_text(struct kl_parser *p, struct kl_slice text, const char **ret) {
     *ret = kl_arena_dup(p->arena, text).ptr;
-    return *ret != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return *ret != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Consumes a name, and truncates it as PostgreSQL's parser does. */
@@ -154,7 +154,7 @@ static enum kl_rc take_atomic_body(struct kl_parser *p, const char **ret) {
 static enum kl_rc take_return_body(struct kl_parser *p, const char **ret) {
     KL_TRY(take_rest(p, ret));
     *ret = kl_arena_printf(p->arena, "SELECT (%s)", *ret);
-    return *ret != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return *ret != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Returns a definition that consists of `clauses` and a string with the statements of a body that was not quoted. */
@@ -179,7 +179,7 @@ static enum kl_rc quote_body(struct kl_parser *p, const char *clauses, const cha
     }
     kl_buf_puts(&text, KL_ATOMIC_BODY);
     kl_val_to_sql(&body, &text);
-    enum kl_rc rc = text.failed ? kl_sql__no_memory(p->err) : store_text(p, kl_buf_view(&text), ret);
+    enum kl_rc rc = text.failed ? kl_fail_memory(p->err) : store_text(p, kl_buf_view(&text), ret);
     kl_buf_deinit(&text);
     return rc;
 }
@@ -405,7 +405,7 @@ static enum kl_rc alter_schema(struct kl_parser *p, const struct kl_function *f,
             p->arena, "%s SET search_path = \"%s\"", f->definition, kl_cat_schema_name(p->ctx->cat, routine->name.ns));
     }
     return routine->function.definition != NULL ? store_text(p, kl_slice_str(to->name), &routine->new_ns)
-                                                : kl_sql__no_memory(p->err);
+                                                : kl_fail_memory(p->err);
 }
 
 /* Parses the actions that replace clauses of CREATE FUNCTION, such as STABLE. */
@@ -537,9 +537,7 @@ static enum kl_rc take_events(struct kl_parser *p, struct kl_trigger *trigger) {
             p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, "only USER and SHARED tables can have triggers");
     }
     trigger->column_ids = KL_ARENA_ARRAY(p->arena, uint32_t, p->plan->table->n_cols + 1);
-    if (trigger->column_ids == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(trigger->column_ids != NULL, p->err);
     return columns.plan != NULL ? take_columns(&columns, trigger) : KL_OK;
 }
 
@@ -572,9 +570,7 @@ static enum kl_rc take_transition_tables(struct kl_parser *p, struct kl_trigger 
 /* Consumes a trigger's arguments and the closing parenthesis. Names and numbers become strings. */
 static enum kl_rc take_trigger_arguments(struct kl_parser *p, struct kl_trigger *trigger) {
     trigger->arguments = KL_ARENA_ARRAY(p->arena, const char *, KL_TRIGGER_ARGUMENTS_MAX);
-    if (trigger->arguments == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(trigger->arguments != NULL, p->err);
     do {
         if (trigger->n_arguments == KL_TRIGGER_ARGUMENTS_MAX) {
             return kl_fail(p->err, KL_E_TOO_LARGE, "a trigger can have at most %d arguments", KL_TRIGGER_ARGUMENTS_MAX);

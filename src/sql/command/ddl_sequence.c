@@ -71,7 +71,7 @@ static enum kl_rc take_owner(struct kl_parser *p, struct options *o) {
     }
     o->sequence->owner_column = t->cols[col].id;
     o->sequence->owner = kl_arena_printf(p->arena, "%s", t->name);
-    return o->sequence->owner != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return o->sequence->owner != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Consumes the type after AS. It is ignored for the sequence of a column, which always has the column's type. */
@@ -262,9 +262,7 @@ enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
     struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
-    if (!a) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(a, p->err);
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to alter a sequence");
     }
@@ -310,9 +308,7 @@ enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p, bool is_temporary)
     struct kl_table_name name;
     struct kl_table_def *def = KL_ARENA_NEW(p->arena, struct kl_table_def);
     struct kl_column_def *column = KL_ARENA_NEW(p->arena, struct kl_column_def);
-    if (def == NULL || column == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(def != NULL && column != NULL, p->err);
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "insufficient privileges to create a sequence");
     }
@@ -365,9 +361,7 @@ enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p) {
     /* The sequence of a SERIAL column exists only as its default. */
     kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
     p->plan->alter = KL_ARENA_NEW(p->arena, struct kl_alter);
-    if (p->plan->alter == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(p->plan->alter != NULL, p->err);
     *p->plan->alter = (struct kl_alter){.op = KL_ALTER_DROP_DEFAULT, .column = kl_slice_str(c->name)};
     return KL_OK;
 }

@@ -10,8 +10,6 @@
 #include "sql/command/parse.h"
 #include "sql/depend/session_text.h"
 
-static enum kl_rc no_memory(struct kl_parser *p) { return kl_sql__no_memory(p->err); }
-
 /* Builds the input for PostgreSQL's parser from `piece`, an SQL fragment within the statement: `open`, spaces up to the
  * fragment's offset, the fragment, and `close`. The result is NUL-terminated and allocated in p->arena. */
 static enum kl_rc pad_to_position(
@@ -22,9 +20,7 @@ static enum kl_rc pad_to_position(
     size_t n = strlen(plain), n_close = strlen(close);
     before = KL_MAX(before, n_open);
     char *text = kl_arena_alloc(p->arena, before + n + n_close + 1);
-    if (!text) {
-        return no_memory(p);
-    }
+    KL_TRY_ALLOC(text, p->err);
     memset(text, ' ', before);
     memcpy(text, open, n_open);
     memcpy(text + before, plain, n);
@@ -108,9 +104,7 @@ enum kl_rc kl_sql__stored_expression(
 
     char *text = kl_arena_alloc(p->arena, sql.len + 1), *out = text;
     const char *end = sql.ptr;
-    if (!text) {
-        return no_memory(p);
-    }
+    KL_TRY_ALLOC(text, p->err);
     for (kl_sql__parser_init(&in, p->ctx, sql, NULL); in.tok.kind != KL_TOK_END; kl_sql__advance(&in)) {
         if (in.tok.text.ptr > end) {
             *out++ = ' ';
@@ -233,9 +227,7 @@ enum kl_rc kl_sql__take_name_list(struct kl_parser *p) {
         if (n == cap) {
             cap = cap ? cap * 4 : 16;
             struct kl_slice *grown = KL_ARENA_ARRAY(p->arena, struct kl_slice, cap);
-            if (!grown) {
-                return no_memory(p);
-            }
+            KL_TRY_ALLOC(grown, p->err);
             if (n > 0) {
                 memcpy(grown, list, n * sizeof(*list));
             }
@@ -303,21 +295,15 @@ enum kl_rc kl_sql__validate_generated(struct kl_parser *p, const struct kl_table
 
 enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_def *def) {
     struct kl_column *cols = KL_ARENA_ARRAY(p->arena, struct kl_column, def->n_cols + 1);
-    if (!cols) {
-        return no_memory(p);
-    }
+    KL_TRY_ALLOC(cols, p->err);
     for (size_t i = 0; i < def->n_cols; i++) {
         struct kl_slice name = kl_arena_dup(p->arena, def->cols[i].name);
-        if (!name.ptr) {
-            return no_memory(p);
-        }
+        KL_TRY_ALLOC(name.ptr, p->err);
         cols[i] = (struct kl_column){
             .name = name.ptr, .type = def->cols[i].type, .def = def->cols[i].def, .nullable = def->cols[i].nullable};
     }
     struct kl_slice ns = kl_arena_dup(p->arena, def->ns), name = kl_arena_dup(p->arena, def->name);
-    if (!ns.ptr || !name.ptr) {
-        return no_memory(p);
-    }
+    KL_TRY_ALLOC(ns.ptr && name.ptr, p->err);
     /* This stand-in for the new table has only the fields that binding a condition reads. No reference to it is
      * retained. */
     struct kl_table t = {.type = def->type, .ns = ns.ptr, .name = name.ptr, .cols = cols, .n_cols = def->n_cols};
@@ -420,9 +406,7 @@ enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, s
     }
     KL_TRY(pad_to_position(p, piece, "SELECT (", ")", &text));
     const char *ns = kl_arena_dup(p->arena, p->table_ns).ptr;
-    if (ns == NULL) {
-        return no_memory(p);
-    }
+    KL_TRY_ALLOC(ns != NULL, p->err);
     const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session, p->ctx->is_stored_code};
     enum kl_rc rc = kl_sql__bind_default(ctx, ns, text, p->arena, &e, p->err);
     if (rc != KL_OK) {

@@ -161,9 +161,7 @@ static enum kl_rc fold_clauses(struct kl_parser *p, struct kl_storage *s, const 
         }
         const char *prefix = strstr(c->bucket, "://") ? "" : scheme;
         s->base_directory = kl_arena_printf(p->arena, "%s%s", prefix, c->bucket);
-        if (!s->base_directory) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(s->base_directory, p->err);
     }
     if (!c->region) {
         return KL_OK;
@@ -177,8 +175,7 @@ static enum kl_rc fold_clauses(struct kl_parser *p, struct kl_storage *s, const 
     kl_buf_puts(&json, "{\"region\":");
     kl_json_str(&json, kl_slice_str(c->region));
     kl_buf_putc(&json, '}');
-    enum kl_rc rc =
-        json.failed ? kl_sql__no_memory(p->err) : kl_sql__plan_dup(p->plan, kl_buf_view(&json), &text, p->err);
+    enum kl_rc rc = json.failed ? kl_fail_memory(p->err) : kl_sql__plan_dup(p->plan, kl_buf_view(&json), &text, p->err);
     kl_buf_deinit(&json);
     s->config = rc == KL_OK ? text.ptr : NULL;
     return rc;
@@ -188,9 +185,7 @@ static enum kl_rc fold_clauses(struct kl_parser *p, struct kl_storage *s, const 
 static enum kl_rc new_storage(struct kl_parser *p, struct kl_storage **ret) {
     KL_TRY(kl_sql__take_storage_id(p, &p->plan->name));
     *ret = p->plan->storage = KL_ARENA_NEW(p->arena, struct kl_storage);
-    if (!*ret) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(*ret, p->err);
     (*ret)->id = p->plan->name.ptr; /* NUL-terminated, like every string that is copied into an arena */
     return KL_OK;
 }

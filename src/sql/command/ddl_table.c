@@ -47,9 +47,7 @@ static enum kl_rc push_column(struct kl_parser *p, struct columns *c, const stru
     if (c->n == c->cap) {
         size_t cap = c->cap ? c->cap * 2 : 16;
         struct kl_column_def *list = KL_ARENA_ARRAY(p->arena, struct kl_column_def, cap);
-        if (!list) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(list, p->err);
         if (c->n > 0) {
             memcpy(list, c->list, c->n * sizeof(*list));
         }
@@ -105,9 +103,7 @@ static enum kl_rc resolve_keys(struct kl_parser *p, struct columns *c) {
     }
 
     struct kl_column *named = KL_ARENA_ARRAY(p->arena, struct kl_column, c->n + 1);
-    if (named == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(named != NULL, p->err);
     for (size_t i = 0; i < c->n; i++) {
         named[i].name = c->list[i].name.ptr;
     }
@@ -452,9 +448,7 @@ static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, b
     struct kl_table_clauses clauses = {.type = prefix};
     struct columns *cols = KL_ARENA_NEW(p->arena, struct columns);
     p->plan->create = KL_ARENA_NEW(p->arena, struct kl_table_def);
-    if (!p->plan->create || !cols) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(p->plan->create && cols, p->err);
     kl_sql__start_plan(p, KL_PLAN_CREATE_TABLE);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     KL_TRY(kl_sql__reject_keyword(p));

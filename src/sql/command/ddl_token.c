@@ -18,9 +18,7 @@ enum option { MAX_READS, MAX_WRITES, SCOPE, EXPIRES, NAMESPACE };
 static enum kl_rc take_token(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     struct kl_plan_token *t = p->plan->token = KL_ARENA_NEW(p->arena, struct kl_plan_token);
-    if (t == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(t != NULL, p->err);
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &p->plan->name));
     if (kind != KL_PLAN_CREATE_TOKEN && kl_agent_id_of(p->plan->name).len > 0) {

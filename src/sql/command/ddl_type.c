@@ -9,9 +9,7 @@ static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &s));
     *ret = kl_arena_dup(p->arena, s).ptr;
-    if (!*ret) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(*ret, p->err);
     if (strlen(*ret) == s.len) {
         return KL_OK;
     }
@@ -22,9 +20,7 @@ enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind k
     struct kl_type_change *x = KL_ARENA_NEW(p->arena, struct kl_type_change);
     struct kl_table_name name;
     enum kl_role role = p->ctx->session->role;
-    if (!x) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(x, p->err);
     KL_TRY(kl_auth_may_create(role, KL_TABLE_SHARED, KL_ACCESS_PRIVATE, p->err));
     kl_sql__start_plan(p, kind);
     p->plan->if_exists = op == KL_TYPE_OP_DROP && kl_sql__take(p, "if exists");
@@ -54,9 +50,7 @@ enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
             p, "CREATE TYPE of anything but an ENUM", "Use a JSON column to store a composite value.");
     }
     x->labels = KL_ARENA_ARRAY(p->arena, const char *, KL_ENUM_LABELS_MAX);
-    if (!x->labels) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(x->labels, p->err);
     KL_TRY(kl_sql__need_punct(p, '('));
     for (bool more = p->tok.punct != ')'; more; more = kl_sql__take_punct(p, ',')) {
         if (x->n_labels == KL_ENUM_LABELS_MAX) {
@@ -112,9 +106,7 @@ enum kl_rc kl_sql__take_type_action(struct kl_parser *p) {
         KL_TRY(kl_sql__take_spelled_name(p, &name));
         KL_TRY(kl_sql__check_type_name(name, p->err));
         x->other = kl_arena_dup(p->arena, name).ptr;
-        if (!x->other) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(x->other, p->err);
     } else {
         return kl_sql__unsupported_here(
             p, "this form of ALTER TYPE", "Only ADD VALUE, RENAME VALUE and RENAME TO are supported.");
@@ -152,7 +144,7 @@ static enum kl_rc take_user_type(struct kl_parser *p, bool is_domain, const stru
     p->scan = ahead.scan;
     p->tok = ahead.tok;
     *ret = kl_user_type_dup(e, p->arena);
-    return *ret ? KL_OK : kl_sql__no_memory(p->err);
+    return *ret ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_user_type **ret) {

@@ -12,9 +12,7 @@
 static enum kl_rc start_plan(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     struct kl_plan_account *account = KL_ARENA_NEW(p->arena, struct kl_plan_account);
-    if (account == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(account != NULL, p->err);
     p->plan->user = &account->user;
     return KL_OK;
 }
@@ -72,8 +70,8 @@ static enum kl_rc take_user_name(struct kl_parser *p) {
     }
     enum kl_rc rc = kl_sql__user_id(&p->tok, p->arena, &u->id);
     if (rc != KL_OK) {
-        if (rc == KL_E_TOO_LARGE) {
-            return kl_sql__no_memory(p->err);
+        if (kl_rc_lacks_memory(rc)) {
+            return kl_fail_memory(p->err);
         }
         return kl_fail_at(p->err, rc, kl_sql__here(p), "invalid escape sequence in string");
     }

@@ -27,7 +27,7 @@ enum kl_rc kl_sql__set_hnsw(struct kl_parser *p, struct kl_index_def *def, struc
     kl_hnsw_options(h, text);
     def->method = KL_INDEX_HNSW;
     def->options = kl_arena_dup(p->arena, kl_slice_str(text));
-    return def->options.ptr ? KL_OK : kl_sql__no_memory(p->err);
+    return def->options.ptr ? KL_OK : kl_fail_memory(p->err);
 }
 
 static enum kl_rc take_number(struct kl_parser *p, const char *label, int64_t min, int64_t max, unsigned *ret) {
@@ -77,7 +77,7 @@ static enum kl_rc take_column(struct kl_parser *p, const struct kl_table *t, str
 
 static enum kl_rc set_result_message(struct kl_parser *p, const char *text) {
     p->plan->text = kl_slice_str(text);
-    return text ? KL_OK : kl_sql__no_memory(p->err);
+    return text ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__create_vector_index(struct kl_parser *p, struct kl_table *t) {

@@ -124,9 +124,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     struct kl_table_name name;
     struct kl_slice text;
     struct kl_table_def *def = KL_ARENA_NEW(p->arena, struct kl_table_def);
-    if (!def) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(def, p->err);
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
     kl_sql__start_plan(p, KL_PLAN_CREATE_VIEW);
     p->plan->if_not_exists = !p->plan->replace && kl_sql__take(p, "if not exists");

@@ -149,9 +149,7 @@ static enum kl_rc history_row(struct history *h, const struct kl_table_version *
     vals[CHANGE] = h->change.len > 0 ? kl_val_text(kl_buf_view(&h->change)) : kl_val_null(KL_T_TEXT);
     vals[CREATED_AT] = kl_val_i64(v->created_us);
     vals[CREATED_AT].type = KL_T_TIMESTAMP;
-    if (h->text.failed || h->change.failed) {
-        return kl_fail(h->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!h->text.failed && !h->change.failed, h->err);
     h->n++;
     return h->sink->row(h->sink, vals, h->err);
 }

@@ -32,5 +32,5 @@ enum kl_rc kl_sql__import_owners_view(struct kl_parser *p, const char **sql) {
     kl_sql__parser_init(&at, NULL, kl_slice_str(*sql), NULL);
     const char *rest = at.tok.text.ptr + at.tok.text.len;
     *sql = kl_arena_printf(&p->plan->arena, "%.*s " KL_PRIVATE_COMMENT "%s", (int)(rest - *sql), *sql, rest);
-    return *sql != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return *sql != NULL ? KL_OK : kl_fail_memory(p->err);
 }

@@ -37,7 +37,7 @@ static enum kl_rc take_location(struct kl_parser *p, struct kl_slice *ret) {
     KL_TRY(kl_sql__take_string(p, &path));
     const char *text = kl_arena_printf(p->arena, "storage://%.*s/%.*s", KL_FMT(id), KL_FMT(path));
     *ret = kl_slice_str(text ? text : "");
-    return text ? KL_OK : kl_sql__no_memory(p->err);
+    return text ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__take_backup_location(struct kl_parser *p) { return take_location(p, &p->plan->text); }
@@ -108,9 +108,7 @@ static enum kl_rc parse_database(struct kl_parser *p, const char *before_path) {
 /* Parses what follows BACKUP USER. The pattern becomes plan->user->id. */
 static enum kl_rc parse_backup_user(struct kl_parser *p) {
     p->plan->user = KL_ARENA_NEW(p->arena, struct kl_plan_user);
-    if (p->plan->user == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(p->plan->user != NULL, p->err);
     KL_TRY(kl_sql__take_string(p, &p->plan->user->id));
     KL_TRY(kl_user_id_check(p->plan->user->id, p->err));
     KL_TRY(kl_sql__need(p, "to"));
@@ -199,7 +197,7 @@ static enum kl_rc start_restore_rows(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_RESTORE, p->err));
     kl_sql__start_plan(p, KL_PLAN_RESTORE_TABLE);
     p->plan->restore_table = KL_ARENA_NEW(p->arena, struct kl_plan_restore_table);
-    return p->plan->restore_table != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return p->plan->restore_table != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__parse_restore_rows(struct kl_parser *p, struct kl_slice user) {

@@ -96,7 +96,7 @@ static enum kl_rc take_address(struct kl_parser *p, const char *label, const cha
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "an address must have 1 to %d bytes", ADDRESS_MAX);
     }
     *ret = kl_arena_printf(p->arena, "%.*s", KL_FMT(text));
-    return *ret ? KL_OK : kl_sql__no_memory(p->err);
+    return *ret ? KL_OK : kl_fail_memory(p->err);
 }
 
 static enum kl_rc take_tag(struct kl_parser *p, struct kl_plan_cluster *c) {
@@ -104,9 +104,7 @@ static enum kl_rc take_tag(struct kl_parser *p, struct kl_plan_cluster *c) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &tag));
     c->tag = kl_arena_dup(p->arena, tag).ptr;
-    if (c->tag == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(c->tag != NULL, p->err);
     if (tag.len == 0 || tag.len > KL_TAG_MAX || strspn(c->tag, "abcdefghijklmnopqrstuvwxyz0123456789-_") != tag.len) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
             "a tag must have 1 to %d lowercase letters, digits, hyphens or underscores", KL_TAG_MAX);
@@ -198,9 +196,7 @@ static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) 
 /* Parses the rest of the statement after the first keyword of actions[i]. */
 static enum kl_rc take_action(struct kl_parser *p, size_t i) {
     struct kl_plan_cluster *c = KL_ARENA_NEW(p->arena, struct kl_plan_cluster);
-    if (c == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(c != NULL, p->err);
     kl_sql__start_plan(p, KL_PLAN_CLUSTER);
     p->plan->cluster = c;
     p->plan->name = kl_slice_str(actions[i].name);

@@ -60,9 +60,7 @@ static enum kl_rc parse_create(struct kl_parser *p) {
 /* Plans a NOTIFY that no connection runs as a block, which turns it into a call of pg_notify(). */
 static enum kl_rc parse_notify(struct kl_parser *p) {
     const char *body = kl_arena_printf(p->arena, "BEGIN %.*s\n; END", KL_FMT(p->stmt));
-    if (body == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(body != NULL, p->err);
     kl_sql__start_plan(p, KL_PLAN_DO);
     p->plan->name = KL_S("NOTIFY");
     return kl_sql__compile_do(p->ctx, body, p->arena, &p->plan->block, p->err);

@@ -19,9 +19,7 @@ static enum kl_rc take_connector(struct kl_parser *p, enum kl_plan_kind kind) {
     KL_TRY(kl_sql__take_new_table(p, &name));
     struct kl_plan_connector *c = KL_ARENA_NEW(p->arena, struct kl_plan_connector);
     char *folded = kl_arena_printf(p->arena, "%.*s", KL_FMT(name.name));
-    if (c == NULL || folded == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(c != NULL && folded != NULL, p->err);
     for (char *letter = folded; *letter != '\0'; letter++) {
         if (*letter >= 'A' && *letter <= 'Z') {
             *letter += 'a' - 'A';

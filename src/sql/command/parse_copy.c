@@ -51,7 +51,7 @@ static enum kl_rc plan_insert(struct kl_parser *p, struct kl_slice target, size_
     struct kl_query_input in = {.text = text.data, .plain = true};
     struct kl_sql_ctx ctx = *p->ctx;
     ctx.skips_triggers = ctx.keeps_checks = is_history;
-    enum kl_rc rc = text.failed ? kl_sql__no_memory(p->err) : kl_sql__bind_query(&ctx, &in, &p->plan->query, p->err);
+    enum kl_rc rc = text.failed ? kl_fail_memory(p->err) : kl_sql__bind_query(&ctx, &in, &p->plan->query, p->err);
     kl_buf_deinit(&text);
     if (rc != KL_OK && p->err->position > 0) {
         p->err->position += (int)(target.ptr - p->stmt.ptr) - (int)(sizeof(start) - 1);
@@ -91,9 +91,7 @@ enum kl_rc kl_sql__parse_copy(struct kl_parser *p) {
         return reject_output(p);
     }
     struct kl_plan_copy *c = KL_ARENA_NEW(p->arena, struct kl_plan_copy);
-    if (c == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(c != NULL, p->err);
     KL_TRY(kl_sql__take_table(p, &name));
     if (kl_sql__take_punct(p, '(')) {
         KL_TRY(count_names(p, &columns));

@@ -106,9 +106,7 @@ enum kl_rc kl_sql__parse_live(const struct kl_sql_ctx *ctx, struct kl_slice quer
     KL_TRY(read_options(&p, options, &ret->live));
     if (bare) {
         const char *full = kl_arena_printf(arena, "%s%.*s", BARE_PREFIX, KL_FMT(ret->live.sql));
-        if (!full) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(full, err);
         ret->live.sql = kl_slice_str(full);
         ret->shift -= (int)strlen(BARE_PREFIX);
     }

@@ -288,9 +288,7 @@ enum kl_rc kl_sql__parse_reindex(struct kl_parser *p) {
 
     /* The plan replaces the named index with an equal one. An empty name selects all indexes of the table. */
     struct kl_index_def *index = KL_ARENA_NEW(p->arena, struct kl_index_def);
-    if (index == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(index != NULL, p->err);
     *index = (struct kl_index_def){.name = is_table ? KL_SLICE_NONE : name.name};
     kl_sql__start_plan(p, KL_PLAN_CREATE_INDEX);
     kl_sql__plan_set_table(p->plan, t);

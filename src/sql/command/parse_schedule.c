@@ -58,9 +58,7 @@ enum kl_rc kl_sql__parse_create_schedule(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_BACKUP, p->err));
     kl_sql__start_plan(p, KL_PLAN_CREATE_BACKUP_SCHEDULE);
     struct kl_backup_schedule *s = KL_ARENA_NEW(p->arena, struct kl_backup_schedule);
-    if (s == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(s != NULL, p->err);
     p->plan->schedule = s;
     s->at_us = -1;
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");

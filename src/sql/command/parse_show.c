@@ -20,7 +20,7 @@ static enum kl_rc plan_listing(struct kl_parser *p, const char *sql) {
 /* Calls plan_listing with the query in the buffer `sql`, and frees the buffer. */
 static enum kl_rc plan_listing_buf(struct kl_parser *p, struct kl_buf *sql) {
     kl_buf_u8(sql, 0);
-    enum kl_rc rc = sql->failed ? kl_sql__no_memory(p->err) : plan_listing(p, sql->data);
+    enum kl_rc rc = sql->failed ? kl_fail_memory(p->err) : plan_listing(p, sql->data);
     kl_buf_deinit(sql);
     return rc;
 }

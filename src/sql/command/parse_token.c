@@ -103,7 +103,7 @@ static enum kl_rc take_copied_name(struct kl_parser *p, struct kl_slice name, st
         p->plan->notice = "identifiers are truncated to 63 bytes";
     }
     kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
+    return ret->ptr ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__take_name(struct kl_parser *p, struct kl_slice *ret) {
@@ -202,14 +202,14 @@ enum kl_rc kl_sql__take_string(struct kl_parser *p, struct kl_slice *ret) {
     }
     enum kl_rc rc = kl_sql__string(&p->tok, p->arena, &s);
     if (rc != KL_OK) {
-        if (rc == KL_E_TOO_LARGE) {
-            return kl_sql__no_memory(p->err);
+        if (kl_rc_lacks_memory(rc)) {
+            return kl_fail_memory(p->err);
         }
         return kl_fail_at(p->err, rc, kl_sql__here(p), "invalid escape sequence in string");
     }
     *ret = kl_arena_dup(p->arena, s);
     kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
+    return ret->ptr ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__take_text(struct kl_parser *p, struct kl_slice *ret) {
@@ -221,7 +221,7 @@ enum kl_rc kl_sql__take_text(struct kl_parser *p, struct kl_slice *ret) {
     }
     *ret = p->tok.kind == KL_TOK_IDENT ? kl_sql__spelled_name(&p->tok, p->arena) : kl_arena_dup(p->arena, p->tok.text);
     kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
+    return ret->ptr ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Looks up the value of the current token, which must be a parameter. Fails if no value was supplied for it. */
@@ -278,7 +278,7 @@ enum kl_rc kl_sql__take_qualified(struct kl_parser *p, bool is_new, struct kl_ta
         KL_TRY(kl_sql__check_namespace_case(p, ret->ns));
     }
     ret->ns = kl_arena_dup(p->arena, kl_sql_namespace_of(p->ctx->cat, p->ctx->session, ret->ns, ret->name));
-    return ret->ns.ptr ? KL_OK : kl_sql__no_memory(p->err);
+    return ret->ns.ptr ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Consumes the name of a relation. The name of an existing table is normalized to its spelling in the catalog. */
@@ -288,7 +288,7 @@ static enum kl_rc take_relation(struct kl_parser *p, bool is_new, struct kl_tabl
     if (t != NULL && kl_slice_ieq_str(ret->name, t->name)) {
         KL_TRY(check_case(p, ret->name, t->name));
         ret->name = kl_arena_dup(p->arena, kl_slice_str(t->name));
-        return ret->name.ptr ? KL_OK : kl_sql__no_memory(p->err);
+        return ret->name.ptr ? KL_OK : kl_fail_memory(p->err);
     }
 
     const struct kl_index *index = kl_cat_index(p->ctx->cat, ret->ns, ret->name, &t);
@@ -310,7 +310,7 @@ enum kl_rc kl_sql__lookup_table(struct kl_parser *p, const struct kl_table_name 
 enum kl_rc kl_sql__table_label(struct kl_parser *p, const struct kl_table_name *name, struct kl_slice *ret) {
     char *s = kl_arena_printf(p->arena, "%.*s.%.*s", KL_FMT(name->ns), KL_FMT(name->name));
     *ret = kl_slice_str(s);
-    return s ? KL_OK : kl_sql__no_memory(p->err);
+    return s ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt, ...) {
@@ -338,7 +338,7 @@ enum kl_rc kl_sql__take_param(struct kl_parser *p, struct kl_slice *ret) {
     }
     *ret = kl_arena_dup(p->arena, kl_val_slice(v));
     kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
+    return ret->ptr ? KL_OK : kl_fail_memory(p->err);
 }
 
 enum kl_rc kl_sql__need_table(struct kl_parser *p, const struct kl_table *t, int position) {

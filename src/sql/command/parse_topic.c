@@ -25,9 +25,7 @@ static enum kl_rc start_topic_plan(struct kl_parser *p, enum kl_plan_kind kind, 
     KL_TRY(kl_auth_may(p->ctx->session->role, action, p->err));
     kl_sql__start_plan(p, kind);
     p->plan->topic = KL_ARENA_NEW(p->arena, struct kl_plan_topic);
-    if (!p->plan->topic) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(p->plan->topic, p->err);
     p->plan->topic->partition = -1;
     return KL_OK;
 }
@@ -183,7 +181,7 @@ static enum kl_rc take_filter(struct kl_parser *p, const struct kl_table *table,
     }
     *ret = kl_arena_dup(p->arena, text).ptr;
     const struct kl_definition definition = {.kind = KL_DEFINITION_TOPIC, .table = table};
-    return *ret ? kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, ret, p->err) : kl_sql__no_memory(p->err);
+    return *ret ? kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, ret, p->err) : kl_fail_memory(p->err);
 }
 
 /* Consumes = 'key' | 'full' | 'diff' | 'both'. */

@@ -34,7 +34,7 @@ static enum kl_rc take_value(
         return rc;
     }
     p->plan->text = kl_arena_dup(p->arena, kl_buf_view(&value));
-    return p->plan->text.ptr != NULL && !value.failed ? KL_OK : kl_sql__no_memory(p->err);
+    return p->plan->text.ptr != NULL && !value.failed ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Plans SET or RESET, for which plan->text is empty. SET TRANSACTION accepts the isolation level and DEFERRABLE, which

@@ -14,7 +14,7 @@
 static enum kl_rc start_undo_plan(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     p->plan->undo = KL_ARENA_NEW(p->arena, struct kl_plan_undo);
-    return p->plan->undo != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return p->plan->undo != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 static enum kl_rc take_change(struct kl_parser *p) {

@@ -130,5 +130,5 @@ enum kl_rc kl_sql__take_routine_actions(struct kl_parser *p, const char *definit
         kept.len--;
     }
     *ret = kl_arena_printf(p->arena, "%.*s%.*s", KL_FMT(kl_buf_view(&kept)), KL_FMT(kl_buf_view(&added)));
-    return *ret != NULL && !added.failed && !kept.failed ? KL_OK : kl_sql__no_memory(p->err);
+    return *ret != NULL && !added.failed && !kept.failed ? KL_OK : kl_fail_memory(p->err);
 }

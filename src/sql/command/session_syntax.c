@@ -119,9 +119,7 @@ static enum kl_rc take_dotted_name(struct kl_parser *p, struct kl_slice *ret) {
         struct kl_slice part;
         KL_TRY(take_identifier(p, &part));
         *ret = kl_slice_str(kl_arena_printf(p->arena, "%.*s.%.*s", KL_FMT(*ret), KL_FMT(part)));
-        if (ret->ptr == NULL) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(ret->ptr != NULL, p->err);
     }
     return KL_OK;
 }
@@ -176,7 +174,7 @@ static enum kl_rc take_value(struct kl_parser *p, const char *sign, struct kl_se
         return kl_fail(p->err, KL_E_INVALID_INPUT, "setting value exceeds the limit of %d bytes", KL_SETTING_VALUE_MAX);
     }
     s->value = kl_arena_dup(p->arena, kl_buf_view(&value));
-    return s->value.ptr != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return s->value.ptr != NULL ? KL_OK : kl_fail_memory(p->err);
 }
 
 /* Consumes the rest of SET or SET TRANSACTION. */

@@ -269,9 +269,7 @@ static enum kl_rc bind_signature(
     char *plain;
     KL_TRY(kl_sql__plain_text(kl_slice_str(text), arena, &plain, err));
     const char *statement = kl_arena_printf(arena, "CREATE FUNCTION f %s", plain);
-    if (statement == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(statement != NULL, err);
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(statement, false, &tree, err));
 
@@ -304,9 +302,7 @@ static enum kl_rc bind_definition(
     const struct kl_stored_ctx stored = {.time = KL_TIME_DEFAULTS, .cat = ctx->cat};
     struct kl_use use = {.location = -1, .name = text};
     struct kl_expr *e;
-    if (text == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(text != NULL, err);
 
     switch (d->kind) {
     case KL_DEFINITION_FUNCTION:
@@ -327,9 +323,7 @@ static enum kl_rc bind_definition(
             struct kl_slice name = kl_default_sequence_name(&d->column->def);
             const char *quoted =
                 kl_arena_printf(arena, "%.*s\"%.*s\"", (int)(d->text.len - name.len), text, KL_FMT(name));
-            if (quoted == NULL) {
-                return kl_sql__no_memory(err);
-            }
+            KL_TRY_ALLOC(quoted != NULL, err);
             kl_uses__add_sequence(quoted);
             return KL_OK;
         }
@@ -404,7 +398,7 @@ enum kl_rc kl_definition_uses(
     bool is_complete = kl_uses__stop();
 
     kl_arena_deinit(&arena);
-    return is_complete ? rc : kl_sql__no_memory(err);
+    return is_complete ? rc : kl_fail_memory(err);
 }
 
 /* Orders definitions by their dependencies, and then by name. A view nests deeper than any view that it reads. */

@@ -118,9 +118,7 @@ static enum kl_rc replace_literals(struct rewrite *x, const char **text) {
         KL_TRY(replace_string(x, x->uses.items[i], current, &out));
         kl_buf_clear(&result);
         kl_buf_slice(&result, kl_buf_view(&out));
-        if (out.failed || result.failed) {
-            return kl_sql__no_memory(x->err);
-        }
+        KL_TRY_ALLOC(!out.failed && !result.failed, x->err);
         current = kl_buf_view(&result);
     }
     if (result.len > 0) {
@@ -189,5 +187,5 @@ enum kl_rc kl_function_keep_meaning(
     kl_text_to_sql(kl_slice_str(new_body), &out);
     kl_buf_puts(&out, lexer.cur);
     *definition = out.failed ? NULL : kl_arena_dup(&plan->arena, kl_buf_view(&out)).ptr;
-    return *definition != NULL ? KL_OK : kl_sql__no_memory(err);
+    return *definition != NULL ? KL_OK : kl_fail_memory(err);
 }

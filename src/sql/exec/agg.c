@@ -11,7 +11,6 @@
 #include "sql/exec/agg.h"
 #include "base/json.h"
 #include "base/sort.h"
-#include "os/os.h"
 #include "sql/exec/rows.h"
 #include "sql/expr/decimal_math.h"
 #include "sql/expr/key.h"
@@ -152,12 +151,7 @@ enum kl_rc kl_agg__out_of_memory(struct kl_aggregator *a, struct kl_err *err) {
     if (budget != NULL && budget->limit != UINT64_MAX) {
         return kl_eval_spend(a->ev, budget->limit + 1);
     }
-    if (!kl_process_may_grow(a->arena.used)) {
-        return kl_fail(err, KL_E_MEMORY_LOW, "the server is too low on memory to run this query; try again later");
-    }
-    kl_fail(err, KL_E_TOO_LARGE, "the groups, aggregates or windows of this query exceed the per-user memory limit");
-    kl_err_hint(err, "Add a WHERE clause, select fewer columns, or raise limits.user_memory_bytes.");
-    return KL_E_TOO_LARGE;
+    return kl_fail_memory(err);
 }
 
 /* Ensures that the buffer has space for `more` additional bytes. Returns false if the arena is full. */

@@ -52,7 +52,7 @@ enum kl_rc kl_agg__add_batch(struct kl_aggregator *a, struct kl_agg_state *state
 enum kl_rc kl_agg__finish(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_val *ret, struct kl_err *err);
 
 /* Returns the error for a full aggregate arena: KL_E_COSTLY if another executor can take over the query, otherwise
- * KL_E_TOO_LARGE. */
+ * that of kl_fail_memory. */
 enum kl_rc kl_agg__out_of_memory(struct kl_aggregator *a, struct kl_err *err);
 /* Replaces the contents of the buffer with a deep copy of n values. Returns the copy, or NULL if the arena is full. */
 struct kl_val *kl_agg__copy_values(

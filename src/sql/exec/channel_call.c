@@ -67,9 +67,7 @@ static enum kl_rc test_rule(const struct kl_expr *e, const struct kl_channel_rul
     }
 
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, filter->table->n_cols);
-    if (row == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(row != NULL, err);
     for (const int16_t *col = filter->cols; col < filter->cols + filter->n_cols; col++) {
         KL_TRY(read_column(&filter->table->cols[*col], b, extension, ev, &row[*col], err));
     }
@@ -157,9 +155,7 @@ static void begin_message(struct kl_buf *out, const struct kl_val *event) {
 static enum kl_rc send_message(const struct kl_expr *e, const struct kl_val *topic, bool is_private,
     struct kl_buf *message, struct kl_eval *ev, struct kl_err *err) {
     kl_buf_putc(message, '}');
-    if (message->failed) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(!message->failed, err);
     if (topic->null || !is_valid_topic(kl_val_slice(topic))) {
         kl_fail(err, KL_E_INVALID_INPUT, "its topic is invalid");
         kl_err_hint(err, "A topic must have 1 to %d bytes.", KL_REALTIME_TOPIC_MAX);

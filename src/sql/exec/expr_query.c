@@ -302,9 +302,7 @@ enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     struct kl_range_values *ret, struct kl_err *err) {
     struct evaluation a = {.query = e->query, .state = state_of(e, ev->joins), .ev = ev};
     KL_ASSERT(a.query->is_set && a.query->n_left == 1);
-    if (a.state == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(a.state != NULL, err);
     KL_TRY(materialize_rows(&a, err));
     const struct kl_materialized *k = &a.state->materialized;
     struct kl_val *keys = KL_ARENA_ARRAY(arena, struct kl_val, k->n + 1);
@@ -348,9 +346,7 @@ static enum kl_rc run_and_cache(
     s->is_cached = false;
     kl_materialized_clear(&s->materialized);
     for (size_t i = 0; i < e->n_args; i++) {
-        if (!kl_val_dup(&s->materialized.arena, &args[i], &s->args[i])) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(kl_val_dup(&s->materialized.arena, &args[i], &s->args[i]), err);
     }
     a->sink = kl_joins__sink(process_row);
     const struct kl_nested_run run = {a->query->select, &s->order, args, a->query->n_outer_params, &a->sink};
@@ -369,9 +365,7 @@ enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     struct evaluation a = {.query = q, .state = state_of(e, ev->joins), .ev = ev};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     struct kl_val *args = kl_arena_alloc(ev->arena, (e->n_args + q->n_left) * sizeof(*args));
-    if (a.state == NULL || args == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(a.state != NULL && args != NULL, err);
     for (size_t i = 0; i < e->n_args; i++) {
         KL_TRY(kl_expr_eval(e->args[i], ev, &args[i], err));
     }
@@ -394,5 +388,5 @@ enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     *ret = a.result;
     /* Copy a correlated result, because the next run frees its bytes, possibly while they are still in use. */
     bool is_stable = q->n_outer_params == 0 || kl_val_borrowed(ret) == 0;
-    return is_stable || kl_val_dup(ev->arena, &a.result, ret) ? KL_OK : kl_sql__no_memory(err);
+    return is_stable || kl_val_dup(ev->arena, &a.result, ret) ? KL_OK : kl_fail_memory(err);
 }

@@ -242,9 +242,7 @@ static struct stage *new_stage(struct kl_stage_input *in, const struct kl_groupi
 
 enum kl_rc kl_stage__groups(struct kl_stage_input *in, struct kl_err *err) {
     struct stage *s = new_stage(in, &in->sel->stages->groups, in->sel->n_aggs);
-    if (s == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(s != NULL, err);
     s->having = in->sel->stages->having;
     s->n_input = in->sel->n_slots;
     return KL_OK;
@@ -253,9 +251,7 @@ enum kl_rc kl_stage__groups(struct kl_stage_input *in, struct kl_err *err) {
 enum kl_rc kl_stage__distinct(struct kl_stage_input *in, struct kl_err *err) {
     struct stage *s = new_stage(in, &in->sel->stages->distinct, 0);
     size_t n_order = in->sel->n_order_requested;
-    if (s == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(s != NULL, err);
     s->n_input = in->width;
     if (s->by->n_order < n_order && in->n_ordered < n_order) {
         s->n_ranking_keys = n_order;

@@ -59,7 +59,7 @@ enum kl_rc kl_joins_init(struct kl_joins *j, const struct kl_plan *plan, struct 
     j->arena.charge = charge;
     j->steps = KL_ARENA_ARRAY(&j->arena, struct kl_step_run *, count_steps(plan));
     j->query_states = KL_ARENA_ARRAY(&j->arena, struct kl_query_run_state *, plan->n_queries);
-    return j->steps != NULL && j->query_states != NULL ? KL_OK : kl_sql__no_memory(err);
+    return j->steps != NULL && j->query_states != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 static void end_batches(struct kl_step_run *run) {
@@ -638,9 +638,7 @@ static enum kl_rc advance_step(struct join *j, size_t i, bool begins, struct kl_
     struct kl_joins *joins = j->ev.joins;
     struct loop l = {step, joins->steps[step->number], &j->ev, row, j};
     l.run = l.run != NULL ? l.run : kl_joins__step(joins, step);
-    if (l.run == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(l.run != NULL, err);
     /* Only the last step fills its columns lazily, because the columns of earlier steps are shared by many joined
      * rows. */
     size_t wanted =
@@ -681,9 +679,7 @@ static enum kl_rc full_join_next(struct kl_source *source, struct kl_val *row, s
     struct join *j = KL_CONTAINER_OF(source, struct join, source);
     const struct kl_step *step = &j->sel->steps[1];
     const struct loop l = {step, kl_joins__step(j->ev.joins, step), &j->ev, row, j};
-    if (l.run == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(l.run != NULL, err);
     const struct kl_materialized *rows = &l.run->materialized;
     if (!j->has_begun) {
         j->ev.row = row;
@@ -739,9 +735,7 @@ static enum kl_rc join_skip(struct kl_source *source, uint64_t n, uint64_t *ret,
     *ret = 0;
     j->ev.row = row;
     j->step_started = true;
-    if (l.run == NULL || row == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(l.run != NULL && row != NULL, err);
     KL_TRY(start_step(&l, j->is_repeated, err));
     struct kl_source *s = l.run->from_source ? l.run->source : NULL;
     if (s != NULL && s->skip != NULL) {
@@ -772,9 +766,7 @@ enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, st
         j.source.next = join_next_copy;
         j.source.fill = NULL;
         j.own_row = KL_ARENA_ARRAY(ev->arena, struct kl_val, sel->n_slots);
-        if (j.own_row == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(j.own_row != NULL, err);
     }
     enum kl_rc rc = kl_select__run(sel, ev, &j.source, sink, limits, &j.sorter, err);
     struct kl_step_run *first = sel->n_steps > 0 ? ev->joins->steps[sel->steps[0].number] : NULL;

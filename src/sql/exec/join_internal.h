@@ -60,7 +60,7 @@ struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *ste
 /* Returns a sink with the specified row callback, and with begin and end callbacks that do nothing. */
 struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err));
 /* Returns the error for running out of memory for materialized rows. If the statement's cost budget is limited, another
- * execution strategy exists, so this exhausts the budget and returns KL_E_COSTLY. Otherwise returns KL_E_TOO_LARGE. */
+ * execution strategy exists, so this exhausts the budget and returns KL_E_COSTLY. Otherwise calls kl_fail_memory. */
 enum kl_rc kl_joins__out_of_memory(const struct kl_eval *ev, struct kl_err *err);
 struct kl_step_queries {
     const struct kl_step *step;

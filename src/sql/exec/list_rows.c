@@ -35,13 +35,9 @@ enum kl_rc kl_list_rows_new(const struct kl_step *step, const struct kl_val *arg
     const struct kl_step_list *list = step->list;
     struct kl_list_rows *rows = kl_arena_calloc(arena, 1, sizeof(*rows) + list->n_calls * sizeof(*rows->positions));
     struct kl_val *vals = KL_ARENA_ARRAY(arena, struct kl_val, step->query->n_output + list->width + 1);
-    if (rows == NULL || vals == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(rows != NULL && vals != NULL, err);
     for (size_t i = 0; i < step->query->n_output; i++) {
-        if (!kl_val_dup(arena, &args[i], &vals[i])) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(kl_val_dup(arena, &args[i], &vals[i]), err);
     }
     for (size_t i = 0; i < list->n_calls; vals += list->calls[i++].n_args) {
         struct position *at = &rows->positions[i];

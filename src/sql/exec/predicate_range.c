@@ -62,9 +62,7 @@ static enum kl_rc eval_list(struct range_context *w, const struct kl_predicate_r
     struct kl_range_values *ret = w->ret;
     bool exact;
     ret->in = KL_ARENA_ARRAY(w->ev->arena, struct kl_val, d->n_in);
-    if (!ret->in) {
-        return kl_sql__no_memory(w->err);
-    }
+    KL_TRY_ALLOC(ret->in, w->err);
     for (size_t i = 0; i < d->n_in; i++) {
         enum kl_rc rc = column_value(w, d->in[i], &ret->in[ret->n_in], &exact);
         KL_TRY(kl_ignore_missing(rc));
@@ -108,9 +106,7 @@ static enum kl_rc eval_range(struct range_context *w, const struct kl_predicate_
     if (d->in_set && d->in_set->kind == KL_EXPR_KIND_SUBQUERY && s && s->sets &&
         s->sets->items[d->in_set->index].is_loaded) {
         unsigned i = d->in_set->index;
-        if (!kl_set_keys(&s->sets->items[i], s->plan->subqueries[i], w->type, w->ev->arena, ret)) {
-            return kl_sql__no_memory(w->err);
-        }
+        KL_TRY_ALLOC(kl_set_keys(&s->sets->items[i], s->plan->subqueries[i], w->type, w->ev->arena, ret), w->err);
         return KL_OK;
     }
     ret->col = d->in_set ? -1 : ret->col;

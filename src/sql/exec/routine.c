@@ -32,9 +32,7 @@ enum kl_rc kl_routine_start(
     *f = (struct kl_frame){.routine = routine, .at = routine->first, .arena = arena};
     f->outer_bytes = running != NULL ? kl_routine_held_bytes(running) : 0;
     f->values = KL_ARENA_ARRAY(arena, struct kl_val, routine->n_variables + 1);
-    if (f->values == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(f->values != NULL, err);
     for (size_t i = 0; i < routine->n_variables; i++) {
         f->values[i] = routine->variables[i].initial;
     }
@@ -186,9 +184,7 @@ static enum kl_rc prepare(struct kl_frame *f, const struct kl_routine_result *re
     }
     struct kl_routine_result *copy = KL_ARENA_NEW(f->arena, struct kl_routine_result);
     struct kl_val *values = KL_ARENA_ARRAY(f->arena, struct kl_val, result->n_columns);
-    if (copy == NULL || values == NULL || !kl_val_dup(f->arena, result->first_row, values)) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(copy != NULL && values != NULL && kl_val_dup(f->arena, result->first_row, values), err);
     for (size_t i = 1; i < result->n_columns; i++) {
         values[i] = result->first_row[i];
         values[i].flags = 0; /* an untyped literal becomes TEXT */
@@ -266,7 +262,7 @@ static enum kl_rc assign_error_item(struct kl_frame *f, struct kl_err *err) {
     struct kl_err caught; /* the variable's bytes may be unaligned */
     memcpy(&caught, f->values[f->at->variable + 2].s, sizeof(caught));
     struct kl_slice item = kl_arena_dup(f->arena, error_item(&caught, f->at->text[0]));
-    return item.ptr != NULL ? kl_routine_assign(f, f->at->targets[0], kl_val_text(item), err) : kl_sql__no_memory(err);
+    return item.ptr != NULL ? kl_routine_assign(f, f->at->targets[0], kl_val_text(item), err) : kl_fail_memory(err);
 }
 
 /* Implements kl_routine_step within the scope of its CPU budget. */
@@ -433,9 +429,7 @@ static enum kl_rc run_sql(struct kl_frame *f, struct kl_eval *ev, struct kl_rout
     if (in->n_exprs > 1) {
         ret->first_row = KL_ARENA_ARRAY(f->arena, struct kl_val, in->n_exprs);
     }
-    if (ret->first_row == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(ret->first_row != NULL, err);
     for (size_t i = 0; i < in->n_exprs; i++) {
         KL_TRY(kl_expr_eval(in->exprs[i], ev, &ret->first_row[i], err));
     }

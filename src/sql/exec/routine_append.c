@@ -63,7 +63,7 @@ static enum kl_rc extend(struct kl_frame *f, size_t variable, const struct kl_va
     if (!is_in_space(f, variable) || size > m->spaces[variable].size || is_shared(f, variable)) {
         KL_TRY(kl_steps_spend(size, err));
         if (size >= INT32_MAX || !move_to_space(f, variable, size + size / 8, f->arena)) {
-            return kl_fail_memory_limit(err);
+            return kl_fail_memory(err);
         }
     }
 

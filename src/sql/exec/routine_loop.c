@@ -60,7 +60,7 @@ static enum kl_rc move_variables(struct kl_frame *f, struct kl_arena *to, struct
             v->s = kl_arena_dup(to, kl_slice(v->s, sizeof(struct kl_err))).ptr;
         }
         if (is_error ? v->s == NULL : !kl_frame__move_value(f, i, to)) {
-            return kl_fail_memory_limit(err);
+            return kl_fail_memory(err);
         }
         if (f->fields != NULL) {
             KL_TRY(kl_frame__copy_fields(&f->fields[i], to, err));
@@ -132,7 +132,7 @@ enum kl_rc kl_routine_begin_rows(
     ret->n_columns = n;
     ret->fields = fields;
     ret->first_row = KL_ARENA_ARRAY(f->arena, struct kl_val, n + 1);
-    return ret->first_row != NULL ? kl_frame__copy_fields(&ret->fields, f->arena, err) : kl_fail_memory_limit(err);
+    return ret->first_row != NULL ? kl_frame__copy_fields(&ret->fields, f->arena, err) : kl_fail_memory(err);
 }
 
 enum kl_rc kl_routine_add_row(
@@ -144,7 +144,7 @@ enum kl_rc kl_routine_add_row(
         if (keeps_all) {
             put_value(f, v);
         } else if (!kl_val_dup(f->arena, v, &result->first_row[i])) {
-            return kl_fail_memory_limit(err);
+            return kl_fail_memory(err);
         }
     }
     result->n_rows++;
@@ -240,9 +240,7 @@ enum kl_rc kl_frame__open(struct kl_frame *f, const struct kl_routine_result *re
     KL_TRY(is_array ? list_elements(f, result, &n, err) : require_rows(result, err));
     struct kl_slice list = kl_arena_dup(f->arena, kl_buf_view(&f->memory->rows));
     clear_rows(f);
-    if (list.ptr == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(list.ptr != NULL, err);
     state[KL_LOOP_POSITION] = kl_val_str(KL_T_BYTES, list);
     state[KL_LOOP_REMAINING] = kl_val_i64((int64_t)n);
     const struct kl_fields *fields = is_array ? kl_type_fields(kl_routine_column_type(result, 0)) : result->fields;
@@ -266,9 +264,7 @@ enum kl_rc kl_frame__next(struct kl_frame *f, bool *ret, struct kl_err *err) {
     }
     row.n_columns = in->op == KL_DO_NEXT_ROW ? row.fields->n : 1;
     row.first_row = KL_ARENA_ARRAY(f->arena, struct kl_val, row.n_columns + 1);
-    if (row.first_row == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(row.first_row != NULL, err);
     struct kl_slice list = kl_val_slice(position);
     take_values(&list, row.n_columns, row.first_row);
     *position = kl_val_str(KL_T_BYTES, list);
@@ -289,9 +285,7 @@ static enum kl_rc collect_outputs(struct kl_frame *f, struct kl_err *err) {
     const struct kl_routine *routine = f->routine;
     size_t n = routine->variables[routine->result_row].column.type.fields->n;
     struct kl_routine_result row = {.first_row = KL_ARENA_ARRAY(f->arena, struct kl_val, n), .n_rows = 1};
-    if (row.first_row == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(row.first_row != NULL, err);
     for (; row.n_columns < n; row.n_columns++) {
         row.first_row[row.n_columns] = f->values[routine->outputs[row.n_columns]];
     }
@@ -375,7 +369,7 @@ enum kl_rc kl_frame__return(struct kl_frame *f, struct kl_err *err) {
     for (size_t i = 0; f->memory != NULL && !routine->returns_set && i < routine->n_variables; i++) {
         bool is_result = i == routine->result || kl_variable_is_trigger_field(&routine->variables[i]);
         if (is_result && !kl_val_dup(f->memory->caller, &f->values[i], &f->values[i])) {
-            return kl_fail_memory_limit(err);
+            return kl_fail_memory(err);
         }
     }
     kl_routine_release(f);

@@ -61,7 +61,7 @@ enum kl_rc kl_frame__copy_fields(const struct kl_fields **fields, struct kl_aren
             KL_TRY(kl_frame__copy_fields(&field->type.fields, arena, err));
         }
         if (field->name.ptr == NULL || (is_enum && field->type.labels == NULL)) {
-            return kl_fail_memory_limit(err);
+            return kl_fail_memory(err);
         }
     }
     *fields = copy;
@@ -74,9 +74,7 @@ enum kl_rc kl_frame__set_fields(
         struct kl_arena *arena = f->memory != NULL ? f->memory->caller : f->arena;
         f->fields = KL_ARENA_ARRAY(arena, const struct kl_fields *, f->routine->n_variables);
     }
-    if (f->fields == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(f->fields != NULL, err);
     f->fields[variable] = fields;
     return KL_OK;
 }
@@ -94,9 +92,7 @@ static enum kl_rc read_fields(struct kl_frame *f, const struct kl_val *record, c
     struct kl_val **ret, struct kl_err *err) {
     struct kl_reader r = kl_record_read(record);
     *ret = KL_ARENA_ARRAY(f->arena, struct kl_val, n + 1);
-    if (*ret == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, err);
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_record_next_as(&r, kl_field_type(&fields->items[i]), f->arena, &(*ret)[i], err));
     }
@@ -208,9 +204,7 @@ enum kl_rc kl_frame__assign_fields(
     }
     const struct kl_fields *fields = fields_of(f, variable);
     struct kl_val *vals = KL_ARENA_ARRAY(f->arena, struct kl_val, fields->n + 1);
-    if (vals == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(vals != NULL, err);
     for (size_t i = 0; i < fields->n; i++) {
         struct kl_type type = fields->items[i].type;
         vals[i] = result->n_rows > 0 && i < result->n_columns ? result->first_row[i] : kl_val_null(type.id);

@@ -289,9 +289,7 @@ static enum kl_rc find_late_inputs(struct run *r, struct kl_err *err) {
 
     bool *is_listed = KL_ARENA_ARRAY(r->ev->arena, bool, row_width(sel) + 1);
     r->late_inputs = KL_ARENA_ARRAY(r->ev->arena, size_t, row_width(sel) + 1);
-    if (is_listed == NULL || r->late_inputs == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(is_listed != NULL && r->late_inputs != NULL, err);
     for (size_t i = 0; i < sel->n_output; i++) {
         if (is_late(sel, i)) {
             add_late_inputs(r, sel->output[i], is_listed);
@@ -616,7 +614,7 @@ static enum kl_rc count_unread(struct run *r, struct kl_agg_state *states, struc
 static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_err *err) {
     bool supports_batches = r->src->batch != NULL && kl_agg__supports_batches(a);
     struct kl_agg_state *states = KL_ARENA_ARRAY(r->ev->arena, struct kl_agg_state, a->n);
-    enum kl_rc rc = states != NULL ? count_unread(r, states, err) : kl_sql__no_memory(err);
+    enum kl_rc rc = states != NULL ? count_unread(r, states, err) : kl_fail_memory(err);
     while (rc == KL_OK && (rc = next_filled(&r->matches, r->row, err)) == KL_OK) {
         rc = kl_agg__add(a, states, err);
         if (rc == KL_OK && r->batches != NULL && supports_batches) {
@@ -701,9 +699,7 @@ static enum kl_rc run_query(struct run *r, struct kl_err *err) {
     r->row = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, row_width(sel) + 1);
     r->keys = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, KL_MAX(sel->n_order, sel->n_order_requested) + 1);
     r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + sel->n_locks + r->n_late_inputs + 1);
-    if (!r->row || !r->keys || !r->out) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(r->row && r->keys && r->out, err);
     r->ev->row = r->row;
     r->ev->results = r->row + sel->n_slots;
 

@@ -82,8 +82,7 @@ static char *copy_val(const struct kl_val *v, struct kl_val *to, char *bytes) {
 }
 
 /* Makes a deep copy of a row in one allocation. Returns NULL and sets err if the memory limit is exceeded. */
-static struct kl_sort_row *copy_row(
-    struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err) {
+static struct kl_sort_row *copy_row(struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out) {
     size_t n = s->n_keys + s->n_out, size = sizeof(struct kl_sort_row) + n * sizeof(struct kl_val);
     for (size_t i = 0; i < s->n_keys; i++) {
         size += kl_val_borrowed(&keys[i]);
@@ -97,8 +96,6 @@ static struct kl_sort_row *copy_row(
         row = s->bound == UINT64_MAX ? kl_arena_alloc(&s->arena, size) : new_bounded_row(s, size, charge);
     }
     if (!row) {
-        kl_fail(err, KL_E_TOO_LARGE, "rows to sort exceed the per-user memory limit of %zu bytes", s->max_bytes);
-        kl_err_hint(err, "Add a LIMIT or a WHERE clause, or raise limits.user_memory_bytes.");
         return NULL;
     }
     s->used_bytes += charge;
@@ -167,11 +164,11 @@ bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, si
 static enum kl_rc replace_last(
     struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err) {
     free_bounded_row(s, s->rows[0]); /* free first, so that only retained rows count toward the limit */
-    struct kl_sort_row *row = copy_row(s, keys, out, err);
+    struct kl_sort_row *row = copy_row(s, keys, out);
     s->rows[0] = row ? row : s->rows[--s->n];
     s->in_order = false;
     sift_down(s, 0);
-    return row ? KL_OK : KL_E_TOO_LARGE;
+    return row ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_sorter__add(
@@ -179,10 +176,8 @@ enum kl_rc kl_sorter__add(
     if (s->n == s->bound) {
         return replace_last(s, keys, out, err);
     }
-    struct kl_sort_row *row = copy_row(s, keys, out, err);
-    if (!row) {
-        return KL_E_TOO_LARGE;
-    }
+    struct kl_sort_row *row = copy_row(s, keys, out);
+    KL_TRY_ALLOC(row != NULL, err);
     s->in_order = s->in_order && (s->n == 0 || compare_keys(s, keys, s->rows[s->n - 1]->vals) >= 0);
     KL_GROW(s->rows, s->cap, s->n + 1);
     s->rows[s->n++] = row;

@@ -36,8 +36,7 @@ struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *ste
 
 enum kl_rc kl_joins__out_of_memory(const struct kl_eval *ev, struct kl_err *err) {
     if (ev->budget->limit == UINT64_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE,
-            "the rows of a subquery exceed half of the per-user memory limit (limits.user_memory_bytes)");
+        return kl_fail_memory(err);
     }
     ev->budget->limit = 0;
     return KL_E_COSTLY;
@@ -57,9 +56,7 @@ static enum kl_rc run_one(struct queries *q, const struct kl_select *query, stru
     struct kl_sink *sink, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(q->ev->arena);
     struct kl_val *outer_params = kl_arena_alloc(q->ev->arena, q->step->n_outer_params * sizeof(*outer_params));
-    if (outer_params == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(outer_params != NULL, err);
     for (size_t i = 0; i < q->step->n_outer_params; i++) {
         KL_TRY(kl_expr_eval(q->step->outer_params[i], q->ev, &outer_params[i], err));
     }
@@ -81,9 +78,7 @@ static enum kl_rc materialize_shared_row(struct kl_sink *sink, const struct kl_v
  * query on first use. */
 static enum kl_rc read_shared(struct queries *q, struct kl_err *err) {
     struct kl_step_run *run = kl_joins__step(q->ev->joins, q->step->shared);
-    if (run == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(run != NULL, err);
     if (!run->stats.is_materialized) {
         kl_materialized_clear(&run->materialized); /* an abandoned join order may have left partial rows */
         q->sink.row = materialize_shared_row;
@@ -121,9 +116,7 @@ static enum kl_rc find_row(
     struct kl_arena *arena = q->ev->arena;
     struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_val *keys = kl_arena_alloc(arena, q->seen->n_keys * sizeof(*keys));
-    if (keys == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(keys != NULL, err);
     for (size_t i = 0; i < q->seen->n_keys; i++) {
         keys[i] = vals[i];
         KL_TRY(kl_eval_key(q->ev, q->step->query->output[i]->type, KL_KEY_EQUALITY, &keys[i], err));
@@ -212,9 +205,7 @@ enum kl_rc kl_joins__start_recursion(const struct kl_step_queries *in, struct kl
     struct kl_recursion *r = in->run->recursion;
     if (r == NULL) {
         r = in->run->recursion = KL_ARENA_NEW(&in->ev->joins->arena, struct kl_recursion);
-        if (r == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(r != NULL, err);
         kl_materialized_init(&r->rows, in->ev->joins->arena.charge);
     }
     r->returned = NULL;

@@ -213,7 +213,7 @@ static enum kl_rc eval_from_source(struct kl_source *source, const struct kl_sub
     struct kl_eval *ev, struct kl_err *err) {
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, q->n_slots);
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    enum kl_rc rc = row != NULL ? KL_OK : kl_sql__no_memory(err);
+    enum kl_rc rc = row != NULL ? KL_OK : kl_fail_memory(err);
     ev->row = row;
     for (uint64_t n = 0; rc == KL_OK; kl_arena_rewind(ev->arena, mark)) {
         bool meets;
@@ -222,7 +222,7 @@ static enum kl_rc eval_from_source(struct kl_source *source, const struct kl_sub
         KL_TRY(test_found(q, ev, &meets, err));
         rc = meets ? accumulate_row(q, n++, ev, &l->result, err) : KL_OK;
         if (meets && (rc == KL_OK || rc == KL_E_END) && !kl_val_dup(&l->arena, &l->result, &l->result)) {
-            return kl_sql__no_memory(err);
+            return kl_fail_memory(err);
         }
     }
     return rc;
@@ -249,9 +249,7 @@ static enum kl_rc look_up(const struct kl_expr *e, struct kl_lookups *l, struct 
     for (size_t i = 0; args != NULL && i < ev->n_params; i++) {
         args = kl_val_dup(&l->arena, &ev->params[i], &args[i]) ? args : NULL;
     }
-    if (args == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(args != NULL, err);
     KL_TRY(kl_eval_charge(ev, LOOKUP_STEPS, err));
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     KL_TRY(s->open(s, q, &q->lookup, q->index_only, ev, &source, err));
@@ -325,9 +323,7 @@ enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct 
     if (ev->subqueries == NULL) {
         return KL_E_AGAIN;
     }
-    if (args == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(args != NULL, err);
     for (uint32_t i = 0; i < e->n_args; i++) {
         KL_TRY(kl_expr_eval(e->args[i], ev, &args[i], err));
     }

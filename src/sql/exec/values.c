@@ -7,9 +7,7 @@ enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *que
     struct kl_bound *ret, struct kl_err *err) {
     size_t n = query->n_values;
     struct kl_val *vals = KL_ARENA_ARRAY(arena, struct kl_val, n + query->n_derived + 1);
-    if (!vals) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(vals, err);
     if (n > outer->n_vals) {
         return kl_fail(err, KL_E_INTERNAL,
             "invalid query plan: a subquery needs more parameter values than its statement provides");

@@ -487,9 +487,7 @@ static enum kl_rc settle_rows(struct stage *s, struct kl_err *err) {
     }
     struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_val *last = KL_ARENA_ARRAY(arena, struct kl_val, 2 * n_keys), *other = last + n_keys;
-    if (last == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(last != NULL, err);
     KL_TRY(eval_tie_keys(s, s->n - 1, last, err));
     for (; s->n_settled > before; s->n_settled--) {
         KL_TRY(eval_tie_keys(s, s->n_settled - 1, other, err));
@@ -533,9 +531,7 @@ static void close_stage(struct kl_source *source) {
 
 enum kl_rc kl_stage__windows(struct kl_stage_input *in, struct kl_err *err) {
     struct stage *s = KL_ARENA_NEW(in->ev->arena, struct stage);
-    if (s == NULL || (s->last = KL_ARENA_ARRAY(in->ev->arena, struct kl_val, in->width)) == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(s != NULL && (s->last = KL_ARENA_ARRAY(in->ev->arena, struct kl_val, in->width)) != NULL, err);
     s->source = (struct kl_source){.next = next_row, .close = close_stage};
     s->in = *in;
     s->stops_early = in->sel->limit != NULL;

@@ -61,9 +61,7 @@ static enum kl_rc fit_column(const struct kl_column *c, struct kl_eval *ev, stru
 
 static enum kl_rc generated_text(struct kl_eval *ev, const char *text, struct kl_val *ret, struct kl_err *err) {
     struct kl_slice s = kl_arena_dup(ev->arena, kl_slice_str(text));
-    if (!s.ptr) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(s.ptr, err);
     *ret = kl_val_text(s);
     ret->flags = KL_VAL_UNKNOWN; /* untyped, so that UUID_V7() can be cast to a UUID column */
     return KL_OK;
@@ -187,9 +185,7 @@ enum kl_rc kl_sql_insert_row(
     const struct kl_table *t = b->plan->table;
     struct kl_eval row = *ev;
     bool *has_value = KL_ARENA_ARRAY(ev->arena, bool, t->n_cols + 1);
-    if (!has_value) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(has_value, err);
     /* In a collapsed VALUES list, all rows share the same expressions, and each row has its own range of parameter
      * values and their casts. */
     size_t width = b->plan->n_values + b->plan->n_derived;
@@ -216,9 +212,7 @@ enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val
     const struct kl_plan *query = b->plan->write->query;
     bool lists_defaults = query && kl_insert_owners(b->plan)->lists_defaults;
     bool *has_value = KL_ARENA_ARRAY(ev->arena, bool, t->n_cols + 1);
-    if (!has_value) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(has_value, err);
     for (size_t i = 0; i < ins->n_targets; i++) {
         unsigned col = ins->targets[i];
         if (input[i].flags & KL_VAL_ABSENT || (lists_defaults && input[ins->n_targets].s[i] == KL_CELL_DEFAULT)) {

@@ -57,9 +57,7 @@ enum kl_rc kl_expr_set_domain(
         return KL_OK;
     }
     struct kl_expr *copy = KL_ARENA_NEW(b->arena, struct kl_expr);
-    if (copy == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(copy != NULL, err);
     *copy = **e;
     copy->domain = domain;
     *e = copy;

@@ -39,18 +39,14 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     struct kl_expr *const *args, size_t n, struct kl_expr **ret, struct kl_err *err) {
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + n, err));
     struct kl_expr *e = KL_ARENA_NEW(b->arena, struct kl_expr);
-    if (!e) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(e, err);
     e->kind = (uint8_t)kind;
     e->in_policy = b->in_policy;
     e->time = b->time;
     e->type = kind == KL_EXPR_KIND_OP ? kl_type_unmodified(type) : type;
     if (n > 0) {
         e->args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
-        if (!e->args) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(e->args, err);
         e->n_args = (uint32_t)n;
     }
     unsigned deepest = 0;
@@ -135,7 +131,7 @@ enum kl_rc kl_expr_const(struct kl_expr_builder *b, struct kl_val v, struct kl_e
         e->value = kl_val_null(e->type.id);
         e->flags |= KL_EXPR_NULLABLE;
     } else if (!kl_val_dup(b->arena, &v, &e->value)) {
-        return kl_sql__no_memory(err);
+        return kl_fail_memory(err);
     }
     *ret = e;
     return KL_OK;
@@ -226,18 +222,14 @@ static enum kl_rc replace_arg(const struct kl_expr *original, uint32_t i, const 
     if (*node == original) {
         size_t args_bytes = original->n_args * sizeof(*original->args);
         struct kl_expr *copy = kl_arena_alloc(ev->arena, sizeof(*copy) + args_bytes);
-        if (copy == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(copy != NULL, err);
         *copy = *original;
         copy->args = memcpy(copy + 1, original->args, args_bytes);
         *node = copy;
     }
 
     struct evaluated *arg = kl_arena_alloc(ev->arena, sizeof(*arg));
-    if (arg == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(arg != NULL, err);
     *arg = (struct evaluated){*original->args[i], *value};
     arg->node.eval = eval_evaluated;
     (*node)->args[i] = &arg->node;
@@ -453,5 +445,5 @@ enum kl_rc kl_expr__alloc_text(struct kl_eval *ev, size_t len, char **ret, struc
     }
     KL_TRY(kl_eval_charge(ev, len, err));
     *ret = kl_arena_alloc(ev->arena, len);
-    return *ret ? KL_OK : kl_sql__no_memory(err);
+    return *ret ? KL_OK : kl_fail_memory(err);
 }

@@ -55,7 +55,7 @@ static enum kl_rc eval_to_vector(const struct kl_expr *e, struct kl_eval *ev, st
     bool is_fixed = ev->sets != NULL && !(e->flags & ~(KL_EXPR_NULLABLE | KL_EXPR_STATEMENT));
     const struct kl_expr_set *cached = is_fixed ? kl_expr_set__find(ev, e) : NULL;
     if (cached != NULL) {
-        return kl_val_dup(ev->arena, cached->vals, ret) ? KL_OK : kl_sql__no_memory(err);
+        return kl_val_dup(ev->arena, cached->vals, ret) ? KL_OK : kl_fail_memory(err);
     }
     KL_TRY(eval_cast(e, ev, ret, err));
     if (is_fixed) {
@@ -72,8 +72,8 @@ static enum kl_rc eval_try_cast(const struct kl_expr *e, struct kl_eval *ev, str
 
     /* Running out of time or memory does not mean that the value is invalid. */
     KL_TRY(kl_eval_charge(ev, rc != KL_OK ? KL_PRINTF_STEPS : 0, err));
-    if (rc == KL_E_TOO_LARGE || rc == KL_E_NOMEM) {
-        return kl_sql__no_memory(err);
+    if (kl_rc_lacks_memory(rc)) {
+        return kl_fail_memory(err);
     }
     if (rc != KL_OK) {
         *ret = kl_val_null(e->type.id);
@@ -273,9 +273,7 @@ static enum kl_rc relabel(struct kl_expr_builder *b, struct kl_type to, struct k
     }
 
     struct kl_expr *copy = KL_ARENA_NEW(b->arena, struct kl_expr);
-    if (!copy) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(copy, err);
     *copy = **e;
     copy->type = to;
     *e = copy;
@@ -376,9 +374,7 @@ enum kl_rc kl_expr_type_fields(
         return KL_OK;
     }
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, own->n + 1);
-    if (args == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(args != NULL, err);
 
     bool has_changed = false;
     for (size_t i = 0; i < own->n; i++) {

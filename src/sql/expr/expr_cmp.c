@@ -334,9 +334,7 @@ enum kl_rc kl_expr_between(struct kl_expr_builder *b, bool negate, struct kl_exp
         return kl_expr_logic(b, negate ? KL_EXPR_OR : KL_EXPR_AND, args, 2, position, ret, err);
     }
     kl_expr_cmp_fn **cmps = KL_ARENA_ARRAY(b->arena, kl_expr_cmp_fn *, 2);
-    if (!cmps) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(cmps, err);
     KL_TRY(kl_expr_operand_keys(b, KL_OP_GE, args, 3, err));
     if (kl_expr__is_unknown(args[0])) {
         KL_TRY(kl_expr__coerce(b, arg, kl_expr__first_type(args + 1, 2), position, &args[0], err));
@@ -381,9 +379,7 @@ static enum kl_rc rows_in_order(struct kl_expr_builder *b, enum kl_expr_opcode o
     struct kl_expr *const *r, size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **pairs = KL_ARENA_ARRAY(b->arena, struct kl_expr *, 2 * n), *e;
     kl_expr_cmp_fn **cmps = KL_ARENA_ARRAY(b->arena, kl_expr_cmp_fn *, n);
-    if (!pairs || !cmps) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(pairs && cmps, err);
     for (size_t i = 0; i < n; i++) {
         struct kl_expr **pair = pairs + 2 * i;
         pair[0] = l[i];
@@ -406,9 +402,7 @@ enum kl_rc kl_expr_rows(struct kl_expr_builder *b, struct kl_slice text, struct 
         return rows_in_order(b, op, l, r, n, position, ret, err);
     }
     struct kl_expr **each = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
-    if (!each) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(each, err);
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_expr__compare(b, op, l[i], r[i], position, &each[i], err));
     }

@@ -137,9 +137,7 @@ static enum kl_rc use_set(struct kl_expr_builder *b, struct kl_expr *e, struct k
     }
     e->set = KL_ARENA_NEW(b->arena, struct kl_expr_set);
     struct kl_val *buffer = KL_ARENA_ARRAY(b->arena, struct kl_val, e->n_args);
-    if (!e->set || !buffer) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(e->set && buffer, err);
     struct kl_eval none = {.arena = b->arena, .steps = kl_sql__cast_steps()};
     KL_TRY(build_set(e, &none, buffer, e->set, err));
     e->eval = eval_const_set;
@@ -150,9 +148,7 @@ static enum kl_rc use_set(struct kl_expr_builder *b, struct kl_expr *e, struct k
 static enum kl_rc compare_each(struct kl_expr_builder *b, bool negate, struct kl_expr *arg, struct kl_expr *const *list,
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **each = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
-    if (!each) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(each, err);
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_expr__compare(b, negate ? KL_OP_NE : KL_OP_EQ, arg, list[i], position, &each[i], err));
     }
@@ -167,9 +163,7 @@ enum kl_rc kl_expr_in(struct kl_expr_builder *b, bool negate, struct kl_expr *ar
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1), *e;
     kl_expr_cmp_fn **cmps = KL_ARENA_ARRAY(b->arena, kl_expr_cmp_fn *, n + 1);
-    if (!args || !cmps) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(args && cmps, err);
     if (kl_expr__is_unknown(arg)) {
         KL_TRY(kl_expr__coerce(b, arg, kl_expr__first_type(list, n), position, &arg, err));
     }

@@ -171,9 +171,7 @@ enum kl_rc kl_expr_case(struct kl_expr_builder *b, struct kl_expr *operand, cons
     struct kl_expr **results = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1);
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, 2 * n + 2);
     kl_expr_cmp_fn **cmps = KL_ARENA_ARRAY(b->arena, kl_expr_cmp_fn *, n);
-    if (!conds || !results || !args || !cmps) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(conds && results && args && cmps, err);
 
     /* The ELSE value comes first, because PostgreSQL prefers its type. */
     bool has_else = otherwise != NULL;

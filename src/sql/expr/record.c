@@ -8,9 +8,7 @@
 /* Evaluates the arguments of a constructor into an array in ev->arena. Sets *ret to NULL if the record is NULL. */
 static enum kl_rc eval_fields(const struct kl_expr *e, struct kl_eval *ev, struct kl_val **ret, struct kl_err *err) {
     struct kl_val *vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, e->n_args + 1);
-    if (vals == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(vals != NULL, err);
     for (uint32_t i = 0; i < e->n_args; i++) {
         KL_TRY(e->args[i]->eval(e->args[i], ev, &vals[i], err));
     }
@@ -140,7 +138,7 @@ static enum kl_rc eval_json(const struct kl_expr *e, struct kl_eval *ev, struct 
     }
     *ret = kl_val_str(KL_T_JSON, out.failed ? KL_SLICE_NONE : kl_arena_dup(ev->arena, kl_buf_view(&out)));
     kl_buf_deinit(&out);
-    return kl_steps_leave(outer, ret->s != NULL ? KL_OK : kl_sql__no_memory(err), err);
+    return kl_steps_leave(outer, ret->s != NULL ? KL_OK : kl_fail_memory(err), err);
 }
 
 enum kl_rc kl_expr_record_json(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err) {

@@ -70,9 +70,7 @@ static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct 
 
 static enum kl_rc eval_call_many(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val *vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, e->n_args);
-    if (!vals) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(vals, err);
     return call_with(e, ev, vals, ret, err);
 }
 
@@ -133,9 +131,7 @@ static bool takes_instant(const struct kl_func *f, struct kl_expr *const *args, 
 static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *inputs, size_t n,
     int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1), *e;
-    if (!args) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(args, err);
 
     bool has_arrays = false;
     bool formats = f->result == KL_SIG_TEXT || f->result == KL_SIG_JSON || f->result == KL_SIG_JSONB;
@@ -254,9 +250,7 @@ static enum kl_rc special_node(struct kl_expr_builder *b, const struct kl_func *
 static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *inputs,
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1), *e;
-    if (!args) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(args, err);
     memcpy(args, inputs, n * sizeof(*args));
     const char *construct = "GREATEST";
     if (f->flags & KL_FUNC_COALESCE) {

@@ -313,9 +313,7 @@ static enum kl_rc find_elements(KL_FUNC_ARGS, size_t within, bool all) {
     }
     struct kl_array_reader r = kl_array_read(&keys[within]), w = kl_array_read(&keys[!within]);
     struct kl_expr_set set = {.cmp = kl_val_cmp, .vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, r.count + 1)};
-    if (set.vals == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(set.vals != NULL, err);
     while (next_element(&r, &set.vals[set.n])) {
         set.n += !set.vals[set.n].null;
     }

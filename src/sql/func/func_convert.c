@@ -4,7 +4,7 @@
 enum kl_rc kl_func__return_buf(
     struct kl_eval *ev, struct kl_buf *out, uint8_t type, struct kl_val *ret, struct kl_err *err) {
     char *p = NULL;
-    enum kl_rc rc = out->failed ? kl_sql__no_memory(err) : kl_expr__alloc_text(ev, out->len, &p, err);
+    enum kl_rc rc = out->failed ? kl_fail_memory(err) : kl_expr__alloc_text(ev, out->len, &p, err);
     if (rc == KL_OK) {
         if (out->len) {
             memcpy(p, out->data, out->len);

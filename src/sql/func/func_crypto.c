@@ -25,7 +25,7 @@ static enum kl_rc fail_cost(struct kl_err *err) {
 
 static enum kl_rc return_copy(struct kl_eval *ev, const char *text, struct kl_val *ret, struct kl_err *err) {
     const struct kl_val v = kl_val_text(kl_slice_str(text));
-    return kl_val_dup(ev->arena, &v, ret) ? KL_OK : kl_sql__no_memory(err);
+    return kl_val_dup(ev->arena, &v, ret) ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_func__gen_random_bytes(KL_FUNC_ARGS) {

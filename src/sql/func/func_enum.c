@@ -18,7 +18,7 @@ static enum kl_rc return_end(
             err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE, "enum %s contains no values", enum_of(e)->name);
     }
     const struct kl_val label = label_at(e, is_last ? n - 1 : 0);
-    return kl_val_dup(ev->arena, &label, ret) ? KL_OK : kl_sql__no_memory(err);
+    return kl_val_dup(ev->arena, &label, ret) ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_func__enum_first(KL_FUNC_ARGS) { return return_end(e, ev, false, ret, err); }

@@ -109,9 +109,7 @@ static enum kl_rc put_assigned(struct assignment *a, struct kl_slice at, size_t 
 enum kl_rc kl_func__json_assign(KL_FUNC_ARGS) {
     size_t n = e->n_args - 2;
     struct kl_slice *path = KL_ARENA_ARRAY(ev->arena, struct kl_slice, n);
-    if (path == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(path != NULL, err);
     for (size_t i = 0; i < n; i++) {
         const struct kl_val *step = &args[i + 2];
         if (step->null) {

@@ -313,9 +313,7 @@ enum kl_rc kl_func__json_delete_index(KL_FUNC_ARGS) {
     struct kl_slice json = kl_val_slice(&args[0]);
     KL_TRY(check_deletable(json, true, err));
     char *text = kl_arena_printf(ev->arena, "%lld", (long long)args[1].i);
-    if (!text) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(text, err);
     struct kl_val step = kl_val_text(kl_slice_str(text));
     const struct kl_array path = {&step, 1};
     return change(ev, json, &(struct change){.path = &path}, ret, err);

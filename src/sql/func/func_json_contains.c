@@ -40,9 +40,7 @@ static enum kl_rc sort_scalars(struct container *c, struct kl_eval *ev, struct k
     struct kl_slice k, v;
     set->cmp = kl_val_cmp;
     set->vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, (size_t)(kl_json_length(c->json) + 1));
-    if (set->vals == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(set->vals != NULL, err);
     for (kl_json_walk(&w, c->json, false); kl_json_next(&w, &k, &v);) {
         if (!kl_func__is_container(v)) {
             KL_TRY(kl_jsonb_key(v, ev->steps, ev->arena, &set->vals[set->n++], err));
@@ -80,7 +78,7 @@ static enum kl_rc has_key(struct container *c, struct kl_slice key, struct kl_ev
     }
     kl_auto_buf quoted = kl_func__buf(ev);
     kl_json_str(&quoted, key);
-    return quoted.failed ? kl_sql__no_memory(err) : find_scalar(c, kl_buf_view(&quoted), ev, ret, err);
+    return quoted.failed ? kl_fail_memory(err) : find_scalar(c, kl_buf_view(&quoted), ev, ret, err);
 }
 
 static enum kl_rc has_keys(

@@ -67,9 +67,7 @@ static enum kl_rc append(const struct scope *s, struct kl_slice item, struct ite
     if (out->n == out->cap) {
         out->cap = 2 * out->cap + 1;
         struct kl_slice *grown = KL_ARENA_ARRAY(s->run->ev->arena, struct kl_slice, out->cap);
-        if (grown == NULL) {
-            return kl_sql__no_memory(s->run->err);
-        }
+        KL_TRY_ALLOC(grown != NULL, s->run->err);
         out->at = out->n > 0 ? memcpy(grown, out->at, out->n * sizeof(*grown)) : grown;
     }
     out->at[out->n++] = kl_slice_trim(item);
@@ -241,7 +239,7 @@ static enum kl_rc yield_signed(
         return yield(s, n, kl_slice_from(number, number.ptr[0] == '-'));
     }
     const char *negative = kl_arena_printf(s->run->ev->arena, "-%.*s", KL_FMT(number));
-    return negative != NULL ? yield(s, n, kl_slice_str(negative)) : kl_sql__no_memory(s->run->err);
+    return negative != NULL ? yield(s, n, kl_slice_str(negative)) : kl_fail_memory(s->run->err);
 }
 
 static enum kl_rc apply_sign(const struct scope *s, const struct kl_jsonpath *n) {
@@ -304,7 +302,7 @@ static enum kl_rc apply_double(const struct scope *s, const struct kl_jsonpath *
         return yield(s, n, item);
     }
     const char *number = kl_arena_printf(arena, "%.15g", v.d);
-    return number != NULL ? yield(s, n, kl_slice_str(number)) : kl_sql__no_memory(s->run->err);
+    return number != NULL ? yield(s, n, kl_slice_str(number)) : kl_fail_memory(s->run->err);
 }
 
 /* Implements abs(), floor() and ceiling(). */
@@ -405,7 +403,7 @@ static enum kl_rc apply_keyvalue(const struct scope *s, const struct kl_jsonpath
         KL_TRY(charge(s, KL_PRINTF_STEPS));
         const char *pair = kl_arena_printf(
             s->run->ev->arena, "{\"id\": %lld, \"key\": %.*s, \"value\": %.*s}", id, KL_FMT(key), KL_FMT(value));
-        KL_TRY(pair != NULL ? yield(s, n, kl_slice_str(pair)) : kl_sql__no_memory(s->run->err));
+        KL_TRY(pair != NULL ? yield(s, n, kl_slice_str(pair)) : kl_fail_memory(s->run->err));
     }
     return KL_OK;
 }

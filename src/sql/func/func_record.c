@@ -46,9 +46,7 @@ static enum kl_rc populate(const struct kl_expr *e, struct kl_eval *ev, const st
     struct kl_slice object, struct kl_val *ret, struct kl_err *err) {
     const struct kl_fields *fields = e->args[0]->type.fields;
     struct kl_val *vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, fields->n + 1);
-    if (vals == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(vals != NULL, err);
     KL_TRY(require_kind(object, KL_JSON_OBJECT, err));
 
     struct kl_reader r = kl_record_read(base);

@@ -442,7 +442,7 @@ enum kl_rc kl_func__similar_to(KL_FUNC_ARGS) {
     kl_buf_init(&pattern, 0);
     similar_pattern(kl_val_slice(&args[1]), escape, &pattern);
     enum kl_rc rc = pattern.failed
-                        ? kl_sql__no_memory(err)
+                        ? kl_fail_memory(err)
                         : kl_regex_match(ev->steps, kl_val_slice(&args[0]), kl_buf_view(&pattern), 0, &match, err);
     kl_buf_deinit(&pattern);
     if (rc == KL_OK) {

@@ -82,9 +82,7 @@ enum kl_rc kl_func__combine_queries(KL_FUNC_ARGS) {
         return KL_OK;
     }
     char *text = kl_arena_printf(ev->arena, "(%.*s) %s (%.*s)", (int)left.len, left.s, op, (int)right.len, right.s);
-    if (text == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(text != NULL, err);
     struct kl_val both = kl_val_text(kl_slice_str(text));
     return kl_func__tsquery(e, ev, &both, ret, err);
 }

@@ -141,7 +141,7 @@ enum kl_rc kl_func__replace(KL_FUNC_ARGS) {
     }
     size_t hits = (size_t)count_fields(s, from) - 1, len, grown;
     if (__builtin_mul_overflow(hits, to.len, &grown) || __builtin_add_overflow(s.len - hits * from.len, grown, &len)) {
-        return kl_sql__no_memory(err);
+        return kl_fail_memory(err);
     }
     char *out;
     KL_TRY(kl_expr__alloc_text(ev, len, &out, err));

@@ -68,9 +68,7 @@ static enum kl_rc parse_vector(
         max_dim += s.ptr[i] == ',';
     }
     float *data = kl_arena_alloc(arena, KL_MIN(max_dim, (size_t)MAX_DIM) * sizeof(float));
-    if (!data) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(data, err);
     if (!parse_numbers(s, data, &ret->dim)) {
         char message[160];
         snprintf(

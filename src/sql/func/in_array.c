@@ -26,9 +26,7 @@ static enum kl_rc read_elements(
     KL_TRY(kl_expr_eval(e->args[1], ev, &array, err));
     struct kl_array_reader r = kl_array_read(&array);
     struct kl_val *vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, r.count + 1);
-    if (vals == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(vals != NULL, err);
     *ret = (struct kl_expr_set){
         .node = e->args[1], .cmp = kl_expr__cmp_fn(type, type), .vals = vals, .has_null = array.null};
     for (struct kl_val element; kl_array_next(&r, &element);) {
@@ -45,9 +43,7 @@ enum kl_rc kl_in_array_elements(
     struct kl_expr_set *set = kl_expr_set__find(ev, e->args[1]);
     if (set == NULL) {
         set = KL_ARENA_NEW(ev->arena, struct kl_expr_set);
-        if (set == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(set != NULL, err);
         KL_TRY(read_elements(e, ev, set, err));
         if (ev->sets != NULL) {
             set = kl_expr_set__retain(ev, set);

@@ -15,9 +15,7 @@ enum kl_rc kl_item_index_json(struct kl_slice json, struct kl_steps *steps, stru
     struct kl_item_index *ret, struct kl_err *err) {
     const bool is_object = kl_json_kind(json) == KL_JSON_OBJECT;
     struct kl_item *items = KL_ARENA_ARRAY(arena, struct kl_item, (size_t)(kl_json_length(json) + 2));
-    if (items == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(items != NULL, err);
     KL_TRY(kl_steps_charge(steps, 2 * json.len, err));
 
     struct kl_json_walk walk;
@@ -25,8 +23,8 @@ enum kl_rc kl_item_index_json(struct kl_slice json, struct kl_steps *steps, stru
     size_t n = 0;
     for (kl_json_walk(&walk, json, is_object); kl_json_next(&walk, &key, &items[n].value);) {
         enum kl_rc rc = is_object ? kl_json_unquote(key, arena, &items[n].key, NULL) : KL_OK;
-        if (rc == KL_E_TOO_LARGE) {
-            return kl_fail_memory_limit(err);
+        if (kl_rc_lacks_memory(rc)) {
+            return kl_fail_memory(err);
         }
         n += rc == KL_OK;
     }
@@ -47,9 +45,7 @@ enum kl_rc kl_item_index_array(
     const struct kl_val *array, struct kl_arena *arena, struct kl_item_index *ret, struct kl_err *err) {
     struct kl_array_reader r = kl_array_read(array);
     struct kl_item *items = KL_ARENA_ARRAY(arena, struct kl_item, r.count + 1);
-    if (items == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(items != NULL, err);
     for (size_t i = 0; i < r.count; i++) {
         const char *start = (const char *)r.rest.ptr;
         struct kl_val skipped;

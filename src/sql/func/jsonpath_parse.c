@@ -43,9 +43,7 @@ static enum kl_rc add(struct parser *p, struct kl_jsonpath node, struct kl_jsonp
         return kl_fail(p->err, KL_E_EXEC, "jsonpath has more than %d parts", NODES_MAX);
     }
     *ret = KL_ARENA_NEW(p->ev->arena, struct kl_jsonpath);
-    if (*ret == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, p->err);
     **ret = node;
     return kl_eval_charge(p->ev, NODE_STEPS, p->err);
 }
@@ -164,9 +162,7 @@ static enum kl_rc take_number(struct parser *p, struct kl_slice *ret) {
 
     const char *json = kl_arena_printf(p->ev->arena, "%s%.*s%.*s", point == 0 ? "0" : "",
         (int)(exponent == point + 1 ? point : exponent), s.ptr, (int)(end - exponent), s.ptr + exponent);
-    if (json == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(json != NULL, p->err);
     *ret = kl_slice_str(json);
     KL_TRY(require(p, kl_json_valid(*ret)));
     take_bytes(p, end);

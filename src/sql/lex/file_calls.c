@@ -31,9 +31,7 @@ enum kl_rc kl_sql_file_calls(
     struct kl_tok t[5] = {0};
     struct kl_lexer s;
     size_t n = 0;
-    if (calls == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(calls != NULL, err);
     kl_sql__scan_init(&s, sql);
     do {
         memmove(t, t + 1, 4 * sizeof(*t));

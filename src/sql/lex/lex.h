@@ -116,8 +116,6 @@ enum kl_rc kl_sql__user_id(const struct kl_tok *t, struct kl_arena *arena, struc
 enum kl_rc kl_sql__check_depth(struct kl_slice text, struct kl_err *err);
 
 /* ---- Errors that are used throughout sql/ ---- */
-/* Fails with KL_E_TOO_LARGE, reporting that the statement has exhausted its memory budget. */
-kl_failure kl_sql__no_memory(struct kl_err *err);
 /* Fails with KL_E_UNSUPPORTED and the message "<feature> is not available in this version". */
 kl_failure kl_sql__unavailable(struct kl_err *err, const char *feature);
 

@@ -426,7 +426,7 @@ static enum outcome on_literal(struct fingerprinter *s) {
         if (rc == KL_OK) {
             number_token(s, s->n_vals + 1);
             o = emit_marker(s, &v, false);
-        } else if (rc == KL_E_TOO_LARGE) {
+        } else if (kl_rc_lacks_memory(rc)) {
             o = fail(s, rc);
         } else {
             o = UNUSABLE;
@@ -440,7 +440,7 @@ static enum outcome on_literal(struct fingerprinter *s) {
 }
 
 static enum outcome outcome_of_error(struct fingerprinter *s, enum kl_rc rc) {
-    return rc == KL_E_TOO_LARGE || rc == KL_E_INVALID_PARAMETER ? fail(s, rc) : UNUSABLE;
+    return kl_rc_lacks_memory(rc) || rc == KL_E_INVALID_PARAMETER ? fail(s, rc) : UNUSABLE;
 }
 
 /* Sets *ret_is to whether the current token, or a sign and the number after it, is a whole cell of a VALUES row. If so,
@@ -897,9 +897,7 @@ enum kl_rc kl_sql__fingerprint(const struct kl_fingerprint_input *in, struct kl_
     struct fingerprinter s = {.in = in, .err = err, .cap = in->prefix.len + KL_MIN(in->stmt.len, (size_t)4096) + 128};
     *ret = (struct kl_fingerprint){0};
     s.key = kl_arena_alloc(in->arena, s.cap);
-    if (!s.key) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(s.key, err);
     memcpy(s.key, in->prefix.ptr, in->prefix.len);
     enum outcome o = run_pass(&s);
     for (int i = 0; o == AGAIN && i < 2; i++) {

@@ -41,9 +41,7 @@ enum kl_rc kl_sql__fingerprint_text(const struct kl_fingerprint *s, struct kl_ar
     }
     char *text = kl_arena_alloc(arena, (size_t)(end - p) + marks * PLACEHOLDER_SIZE + 1), *out = text;
     struct kl_type *types = KL_ARENA_ARRAY(arena, struct kl_type, s->n_values + 1);
-    if (!text || !types) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(text && types, err);
     unsigned n = 0;
     while (p < end) {
         if (*p == 1) {
@@ -121,9 +119,7 @@ int kl_sql__original_position(struct kl_slice stmt, int position) {
 
 enum kl_rc kl_sql__plain_text(struct kl_slice stmt, struct kl_arena *arena, char **ret_text, struct kl_err *err) {
     char *text = kl_arena_alloc(arena, stmt.len * 2 + 1), *out = text;
-    if (!text) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(text, err);
     struct kl_lexer s;
     struct kl_tok t;
     const char *done = stmt.ptr;

@@ -86,7 +86,7 @@ static uint64_t hash_step(uint64_t path, char kind, struct kl_slice bytes) {
 /* Decodes a JSON string. One with an escape that text cannot represent equals no operand, and stays encoded. */
 static enum kl_rc unquote(struct kl_gin_sink *sink, struct kl_slice *s) {
     enum kl_rc rc = kl_json_unquote(*s, sink->ev->arena, s, NULL);
-    return rc == KL_OK || rc == KL_E_EXEC ? KL_OK : kl_sql__no_memory(sink->err);
+    return rc == KL_OK || rc == KL_E_EXEC ? KL_OK : kl_fail_memory(sink->err);
 }
 
 /* Adds the terms of all scalars in a valid JSON value, whose path has the hash `path`. */

@@ -86,7 +86,7 @@ void kl_sql__plan_set_table(struct kl_plan *p, struct kl_table *t) {
 
 enum kl_rc kl_sql__plan_dup(struct kl_plan *p, struct kl_slice s, struct kl_slice *ret, struct kl_err *err) {
     *ret = kl_arena_dup(&p->arena, s);
-    return ret->ptr ? KL_OK : kl_sql__no_memory(err);
+    return ret->ptr ? KL_OK : kl_fail_memory(err);
 }
 
 struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position) {

@@ -86,7 +86,7 @@ enum kl_rc kl_session_setting(const struct kl_session *session, bool in_policy, 
     const char *item = kl_session_clause(session, in_policy, name);
     if (item == NULL && !in_policy && kl_setting_is_path(name) && has_request_path(session)) {
         *ret = kl_slice_str(kl_arena_printf(arena, "\"%.*s\"", KL_FMT(session->ns)));
-        return ret->ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+        return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
     }
     return item != NULL ? kl_clause_value(item, arena, ret, err)
                         : kl_settings_get(kl_session_settings(session, in_policy), name, arena, ret, err);

@@ -208,7 +208,7 @@ enum kl_rc kl_settings_get(
         struct kl_buf text = kl_buf_on(storage, sizeof storage);
         kl_setting__put_duration(ms, &text);
         *ret = kl_arena_dup(arena, kl_buf_view(&text));
-        return ret->ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+        return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
     }
 
     if (s != NULL) {
@@ -220,7 +220,7 @@ enum kl_rc kl_settings_get(
         pthread_mutex_unlock(&s->lock);
     }
     if (copy.ptr == NULL) {
-        return value == NULL ? unknown(name, err) : kl_fail_memory_limit(err);
+        return value == NULL ? unknown(name, err) : kl_fail_memory(err);
     }
     *ret = copy;
     return KL_OK;

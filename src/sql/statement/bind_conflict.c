@@ -61,9 +61,7 @@ static enum kl_rc arbiter_by_columns(
     struct target target = {.matcher = {.slots = b->slots, .n_slots = b->n_slots}};
     KL_TRY(kl_sql_table_expressions(t, &target.indexed, err));
     target.named = KL_ARENA_ARRAY(b->eb.arena, bool, t->n_cols + target.indexed->n_keys);
-    if (!target.named) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(target.named, err);
     for (size_t i = 0; i < infer->n_index_elems; i++) {
         KL_TRY(add_part(b, infer->index_elems[i]->index_elem, infer->location, &target, err));
     }
@@ -169,9 +167,7 @@ enum kl_rc kl_sql__bind_conflict(
     const PgQuery__OnConflictClause *o = s->on_conflict_clause;
     struct kl_plan_conflict *c = KL_ARENA_NEW(b->eb.arena, struct kl_plan_conflict);
     bool update = o->action == PG_QUERY__ON_CONFLICT_ACTION__ONCONFLICT_UPDATE;
-    if (!c) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(c, err);
     if (b->table->type == KL_TABLE_STREAM) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, o->location),
             "ON CONFLICT is not supported for STREAM tables: a new row always replaces the older row with the same "

@@ -44,9 +44,7 @@ enum kl_rc kl_sql__open_target(struct kl_binder *b, const PgQuery__RangeVar *v, 
 static enum kl_rc open_target(
     struct kl_binder *b, const PgQuery__RangeVar *v, const char *verb, struct kl_plan_dml **ret, struct kl_err *err) {
     struct kl_plan_dml *dml = KL_ARENA_NEW(b->eb.arena, struct kl_plan_dml);
-    if (!dml) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(dml, err);
     KL_TRY(kl_sql__open_target(b, v, verb, err));
     dml->slots = b->slots;
     dml->n_slots = b->n_slots;
@@ -98,9 +96,7 @@ static enum kl_rc mark_defaults(
     struct kl_expr *placeholder;
     KL_TRY(kl_expr_const(&b->eb, kl_val_null(KL_T_NULL), &placeholder, err));
     dml->set_exprs = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, parts->set.n + 1);
-    if (!dml->set_exprs) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(dml->set_exprs, err);
     for (size_t i = 0; i < parts->set.n; i++) {
         dml->set_exprs[i] = parts->set.values[i] != NULL ? placeholder : NULL;
     }

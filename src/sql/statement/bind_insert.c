@@ -44,9 +44,7 @@ static enum kl_rc bind_targets(
     size_t n = s->n_cols > 0 ? s->n_cols : t->n_cols;
     bool *seen = KL_ARENA_ARRAY(b->eb.arena, bool, t->n_cols + 1);
     ins->targets = KL_ARENA_ARRAY(b->eb.arena, uint16_t, n + 1);
-    if (!ins->targets || !seen) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(ins->targets && seen, err);
     for (size_t i = 0; i < n; i++) {
         ins->targets[i] = (uint16_t)i;
         if (s->n_cols > 0) {
@@ -102,9 +100,7 @@ static enum kl_rc bind_cells(
     struct kl_binder *b, const PgQuery__SelectStmt *v, struct kl_plan_insert *ins, struct kl_err *err) {
     ins->n_rows = v->n_values_lists;
     ins->cells = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, ins->n_rows * ins->n_targets + 1);
-    if (!ins->cells) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(ins->cells, err);
     for (size_t r = 0; r < ins->n_rows; r++) {
         const PgQuery__List *row = v->values_lists[r]->list;
         for (size_t i = 0; i < row->n_items; i++) {
@@ -189,9 +185,7 @@ static enum kl_rc check_identities(
 
 enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, struct kl_err *err) {
     struct kl_insert_owners *owners = KL_ARENA_NEW(b->eb.arena, struct kl_insert_owners);
-    if (!owners) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(owners, err);
     struct kl_plan_insert *ins = &owners->insert;
     owners->selects = s->select_stmt && s->select_stmt->select_stmt->n_values_lists == 0;
     b->plan->kind = KL_PLAN_INSERT;
@@ -218,9 +212,7 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
 enum kl_rc kl_sql__bind_insert_action(struct kl_binder *b, struct kl_binder *values,
     const PgQuery__MergeWhenClause *clause, struct kl_plan_insert **ret, struct kl_err *err) {
     struct kl_insert_owners *owners = KL_ARENA_NEW(b->eb.arena, struct kl_insert_owners);
-    if (owners == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(owners != NULL, err);
     *ret = &owners->insert;
 
     /* The action is bound like an INSERT of one row. DEFAULT VALUES is a row without values. */

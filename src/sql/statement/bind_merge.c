@@ -48,9 +48,7 @@ static enum kl_rc bind_change(
     struct kl_err *err = row->planner.err;
     struct kl_set_list set;
     struct kl_plan_dml *dml = action->dml = KL_ARENA_NEW(b->eb.arena, struct kl_plan_dml);
-    if (dml == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(dml != NULL, err);
     KL_TRY(kl_sql__resolve_set(b, clause->target_list, clause->n_target_list, &set, err));
     *dml = (struct kl_plan_dml){.slots = b->slots, .n_slots = b->n_slots, .set_cols = set.cols, .n_set = set.n};
     KL_TRY(kl_sql__bind_set_exprs(&row->scope->binder, &set, &dml->set_exprs, err));
@@ -153,9 +151,7 @@ enum kl_rc kl_sql__bind_merge(struct kl_binder *b, PgQuery__MergeStmt *s, struct
 
     struct kl_plan_merge *merge = b->plan->merge = KL_ARENA_NEW(b->eb.arena, struct kl_plan_merge);
     struct kl_merge_action *actions = KL_ARENA_ARRAY(b->eb.arena, struct kl_merge_action, s->n_merge_when_clauses);
-    if (merge == NULL || actions == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(merge != NULL && actions != NULL, err);
     *merge = (struct kl_plan_merge){actions, s->n_merge_when_clauses};
 
     PgQuery__Node target = PG_QUERY__NODE__INIT, item = PG_QUERY__NODE__INIT, *from = &item;

@@ -5,9 +5,7 @@
 
 enum kl_rc kl_sql__open_write(struct kl_binder *b, struct kl_err *err) {
     struct kl_plan_write *write = KL_ARENA_NEW(b->eb.arena, struct kl_plan_write);
-    if (!write) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(write, err);
     b->plan->write = write;
     write->skips_unvalidated_checks = b->ctx->skips_triggers && !b->ctx->keeps_checks;
     if (b->plan->kind == KL_PLAN_DELETE) {

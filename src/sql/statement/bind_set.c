@@ -85,9 +85,7 @@ static enum kl_rc assign_part(
     }
     PgQuery__Node *call = kl_pg__call_node(arena, is_json ? ":json_assign" : ":assign", whole, *value, r->location);
     PgQuery__Node **args = KL_ARENA_ARRAY(arena, PgQuery__Node *, r->n_indirection + 2);
-    if (call == NULL || args == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(call != NULL && args != NULL, err);
     args[0] = whole;
     args[is_json ? 1 : 2] = *value;
     for (size_t i = 0; i < r->n_indirection; i++) {
@@ -104,9 +102,7 @@ enum kl_rc kl_sql__resolve_set(
     struct kl_set_list set = {.values = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, n + 1),
         .cols = KL_ARENA_ARRAY(b->eb.arena, uint16_t, n + 1)};
     uint8_t *n_parts = KL_ARENA_ARRAY(b->eb.arena, uint8_t, n + 1); /* limited, because the calls are nested */
-    if (set.values == NULL || set.cols == NULL || n_parts == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(set.values != NULL && set.cols != NULL && n_parts != NULL, err);
     for (size_t i = 0; i < n; i++) {
         const PgQuery__ResTarget *r = list[i]->res_target;
         uint16_t col = 0;
@@ -150,9 +146,7 @@ enum kl_rc kl_sql__resolve_set(
 enum kl_rc kl_sql__bind_set_exprs(
     struct kl_binder *b, const struct kl_set_list *set, const struct kl_expr ***ret, struct kl_err *err) {
     const struct kl_expr **exprs = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, set->n + 1);
-    if (exprs == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(exprs != NULL, err);
     for (size_t i = 0; i < set->n; i++) {
         if (set->values[i] == NULL) {
             continue;

@@ -51,16 +51,12 @@ static bool is_expanded(const PgQuery__Node *n) {
 static enum kl_rc type_outputs(
     struct kl_binder *b, const uint16_t *cols, size_t n_cols, PgQuery__SelectStmt *copy, struct kl_err *err) {
     PgQuery__Node **list = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, copy->n_target_list + 1);
-    if (!list) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(list, err);
     bool follows_star = false;
     for (size_t i = 0; i < copy->n_target_list; i++) {
         const PgQuery__ResTarget *t = copy->target_list[i]->res_target;
         list[i] = target_node(b, t->val, t->location);
-        if (!list[i]) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(list[i], err);
         list[i]->res_target->name = t->name;
 
         if (follows_star) {
@@ -88,9 +84,7 @@ static enum kl_rc replace_defaults(
     struct kl_binder *b, const struct kl_plan_insert *ins, PgQuery__SelectStmt *copy, struct kl_err *err) {
     bool *lacks_type = KL_ARENA_ARRAY(b->eb.arena, bool, ins->n_targets + 1);
     PgQuery__Node *null = literal_node(b, NULL);
-    if (lacks_type == NULL || null == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(lacks_type != NULL && null != NULL, err);
     for (size_t i = 0; i < ins->n_targets; i++) {
         lacks_type[i] = kl_sql__count_defaults(copy, i) == copy->n_values_lists;
     }
@@ -98,9 +92,7 @@ static enum kl_rc replace_defaults(
     for (size_t r = 0; r < copy->n_values_lists; r++) {
         PgQuery__List *row = copy->values_lists[r]->list;
         char *sources = KL_ARENA_ARRAY(b->eb.arena, char, row->n_items + 1);
-        if (sources == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(sources != NULL, err);
         for (size_t i = 0; i < row->n_items; i++) {
             bool is_default = kl_pg__is_default(row->items[i]);
             sources[i] = is_default ? KL_CELL_DEFAULT : KL_CELL_VALUE;
@@ -113,9 +105,7 @@ static enum kl_rc replace_defaults(
             }
         }
         row->items[row->n_items] = literal_node(b, sources);
-        if (row->items[row->n_items++] == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(row->items[row->n_items++] != NULL, err);
     }
     return KL_OK;
 }
@@ -125,21 +115,15 @@ static enum kl_rc replace_defaults(
 static enum kl_rc type_rows(
     struct kl_binder *b, const uint16_t *cols, size_t n_cols, PgQuery__SelectStmt *copy, struct kl_err *err) {
     PgQuery__Node **rows = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, copy->n_values_lists + 1);
-    if (!rows) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(rows, err);
     for (size_t r = 0; r < copy->n_values_lists; r++) {
         const PgQuery__List *from = copy->values_lists[r]->list;
         PgQuery__List *to = KL_ARENA_NEW(b->eb.arena, PgQuery__List);
         rows[r] = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_LIST);
-        if (!to || !rows[r]) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(to && rows[r], err);
         *to = *from;
         to->items = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, from->n_items + 1);
-        if (!to->items) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(to->items, err);
         for (size_t i = 0; i < from->n_items; i++) {
             to->items[i] = from->items[i];
             if (i < n_cols) {
@@ -157,9 +141,7 @@ static enum kl_rc type_rows(
 static enum kl_rc copy_query(struct kl_binder *b, unsigned depth, const PgQuery__SelectStmt *s,
     const struct kl_plan_insert *ins, PgQuery__SelectStmt **ret, struct kl_err *err) {
     PgQuery__SelectStmt *copy = KL_ARENA_NEW(b->eb.arena, PgQuery__SelectStmt);
-    if (!copy) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(copy, err);
     *copy = *s;
     *ret = copy;
     if (depth >= SET_OPERATIONS_MAX) {
@@ -189,9 +171,7 @@ static enum kl_rc merge_with(
     }
     size_t n = outer->n_ctes + inner->n_ctes;
     PgQuery__Node **ctes = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, n + 1);
-    if (!both || !ctes) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(both && ctes, err);
     *both = *outer;
     memcpy(ctes, outer->ctes, outer->n_ctes * sizeof(*ctes));
     memcpy(ctes + outer->n_ctes, inner->ctes, inner->n_ctes * sizeof(*ctes));
@@ -230,9 +210,7 @@ static bool is_set_call(const PgQuery__Node *n) {
 static enum kl_rc assigned_output(
     struct kl_binder *b, PgQuery__Node *out, unsigned col, PgQuery__Node **ret, struct kl_err *err) {
     out = out != NULL ? out : literal_node(b, NULL);
-    if (out == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(out != NULL, err);
     int location = kl_pg__leftmost(out);
 
     /* The select list would expand a * into several columns, which later assignments would receive as their values. */
@@ -248,7 +226,7 @@ static enum kl_rc assigned_output(
 
     KL_TRY(kl_sql__cast_untyped(b, out, b->table->cols[col].type, &out, err));
     *ret = target_node(b, out, location);
-    return *ret ? KL_OK : kl_sql__no_memory(err);
+    return *ret ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_sql__change_source(
@@ -259,9 +237,7 @@ enum kl_rc kl_sql__change_source(
                   *target = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_RANGE_VAR);
     const PgQuery__RangeVar *v = parts->relation;
     const char *rel = v->alias ? v->alias->aliasname : b->table->name;
-    if (!s || !from || !list || !target) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(s && from && list && target, err);
     pg_query__select_stmt__init(s);
     target->range_var = parts->relation;
     from[0] = target;

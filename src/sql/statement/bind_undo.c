@@ -27,9 +27,7 @@ static enum kl_rc bind_rules(
         return kl_fail(err, KL_E_PERMISSION_DENIED, "EXECUTE AS USER is not allowed on SHARED tables without policies");
     }
     struct kl_plan_write *w = p->write = KL_ARENA_NEW(&p->arena, struct kl_plan_write);
-    if (w == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(w != NULL, err);
     KL_TRY(kl_sql__bind_checks(b, w, err));
     for (size_t i = 0; w->defaults == NULL && i < t->n_cols; i++) {
         KL_TRY(kl_column_needs_default(t, i) ? kl_sql__bind_defaults(b, w, err) : KL_OK);

@@ -17,9 +17,7 @@ enum kl_rc kl_sql__constant_policy_filter(struct kl_binder *b, const struct kl_t
     const struct kl_policy_filter **ret, struct kl_err *err) {
     struct kl_expr *test;
     struct kl_policy_filter *filter = KL_ARENA_NEW(&b->plan->arena, struct kl_policy_filter);
-    if (filter == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(filter != NULL, err);
     KL_TRY(kl_expr_const(&b->eb, kl_val_bool(passes), &test, err));
     *filter = (struct kl_policy_filter){.table = t, .command = command, .test = test};
     *ret = filter;

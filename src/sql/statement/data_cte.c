@@ -155,9 +155,7 @@ static enum kl_rc list_steps(PgQuery__Node *statement, const PgQuery__WithClause
     }
     struct kl_with_list *list = KL_ARENA_NEW(arena, struct kl_with_list);
     struct kl_sql_step *steps = KL_ARENA_ARRAY(arena, struct kl_sql_step, n + 1);
-    if (list == NULL || steps == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(list != NULL && steps != NULL, err);
     list->n = n;
     for (size_t i = 0; i < n; i++) {
         list->writes |= clauses_of(item_at(with, i)->ctequery).target != NULL ? BIT(i) : 0;
@@ -180,9 +178,7 @@ static enum kl_rc list_steps(PgQuery__Node *statement, const PgQuery__WithClause
     for (size_t i = 0; i < n; i++) {
         if ((list->writes | shared) & BIT(i)) {
             steps[n_steps] = (struct kl_sql_step){.list = list, .position = i};
-            if (!copy_names(item_at(with, i), arena, &steps[n_steps++])) {
-                return kl_sql__no_memory(err);
-            }
+            KL_TRY_ALLOC(copy_names(item_at(with, i), arena, &steps[n_steps++]), err);
         }
     }
     steps[n_steps++] = (struct kl_sql_step){.list = list, .position = n};

@@ -189,9 +189,7 @@ static enum kl_rc remove_target(const struct kl_query_input *in, PgQuery__Insert
     }
 
     *ret = KL_ARENA_ARRAY(&plan->arena, struct kl_insert_owner, source->n_values_lists);
-    if (*ret == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, err);
     for (size_t i = 0; i < source->n_values_lists; i++) {
         PgQuery__List *row = source->values_lists[i]->list;
         if (row->n_items != s->n_cols) {

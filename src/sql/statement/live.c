@@ -128,9 +128,7 @@ static enum kl_rc bind_columns(
     size_t capacity = s->n_target_list + s->n_sort_clause + b->table->n_cols + 2;
     live->cols = KL_ARENA_ARRAY(b->eb.arena, int16_t, capacity);
     live->desc = KL_ARENA_ARRAY(b->eb.arena, struct kl_sink_col, capacity);
-    if (!live->cols || !live->desc) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(live->cols && live->desc, err);
     for (size_t i = 0; i < s->n_target_list; i++) {
         KL_TRY(listed_column(b, s->target_list[i]->res_target, live, err));
     }
@@ -196,9 +194,7 @@ static enum kl_rc order_column(struct kl_binder *b, const PgQuery__SelectStmt *s
 static enum kl_rc bind_order(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_plan_live *live, bool *ret_sorts, struct kl_err *err) {
     struct kl_live_order *order = KL_ARENA_ARRAY(b->eb.arena, struct kl_live_order, s->n_sort_clause + 1);
-    if (order == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(order != NULL, err);
     *ret_sorts = true;
     for (size_t i = 0; i < s->n_sort_clause; i++) {
         const PgQuery__SortBy *sort = s->sort_clause[i]->sort_by;
@@ -251,9 +247,7 @@ static bool has_whole_key(const struct kl_table *t, const struct kl_plan_live *l
  * be re-run on changes instead. Sets *ret_sorts as bind_order does. */
 static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, bool *ret_sorts, struct kl_err *err) {
     struct kl_plan_live *live = KL_ARENA_NEW(b->eb.arena, struct kl_plan_live);
-    if (!live) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(live, err);
     bool plain = reads_one_table(s) && s->n_distinct_clause == 0 && s->n_window_clause == 0 && !s->limit_count &&
                  !s->limit_offset && s->n_locking_clause == 0 && !s->into_clause;
     if (!plain) {
@@ -339,9 +333,7 @@ static bool reads_window(const struct kl_select *s) {
 static enum kl_rc find_row_key(const struct kl_table *t, struct kl_plan *plan, struct kl_err *err) {
     const struct kl_sink_col *cols = plan->query->select->cols;
     uint16_t *key = KL_ARENA_ARRAY(&plan->arena, uint16_t, t->n_pk + 1);
-    if (key == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(key != NULL, err);
     for (size_t k = 0; k < t->n_pk; k++) {
         const struct kl_sink_col wanted = kl_sql__sink_col(t, t->pk[k]);
         while (key[k] < plan->layout.n_selected &&

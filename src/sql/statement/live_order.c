@@ -28,9 +28,7 @@ enum kl_rc kl_sql__append_target(
     PgQuery__Node *node = kl_pg__new_node(arena, PG_QUERY__NODE__NODE_RES_TARGET);
     PgQuery__ResTarget *target = KL_ARENA_NEW(arena, PgQuery__ResTarget);
     const char *copy = kl_arena_printf(arena, "\1%s", name);
-    if (value == NULL || list == NULL || node == NULL || target == NULL || copy == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(value != NULL && list != NULL && node != NULL && target != NULL && copy != NULL, err);
     pg_query__res_target__init(target);
     target->name = (char *)copy;
     target->val = value;
@@ -130,9 +128,7 @@ enum kl_rc kl_sql__choose_live_order(struct kl_plan *plan, struct kl_err *err) {
     struct kl_live_layout *layout = &plan->layout;
     size_t n = sel->n_order_requested, n_sent = layout->n_selected;
     struct kl_live_order *order = KL_ARENA_ARRAY(&plan->arena, struct kl_live_order, n + 1);
-    if (order == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(order != NULL, err);
 
     size_t n_matched = 0;
     for (; n_matched < n; n_matched++) {

@@ -204,7 +204,7 @@ static enum kl_rc put_select(
     put_output(s, "", out);
     KL_TRY(put_limit(s, out));
     kl_buf_putc(out, '\0');
-    return out->failed ? kl_sql__no_memory(s->err) : KL_OK;
+    return out->failed ? kl_fail_memory(s->err) : KL_OK;
 }
 
 enum kl_rc kl_sql__plan_vector_search(const struct kl_sql_ctx *ctx, const struct kl_query_input *in,

@@ -80,9 +80,7 @@ enum kl_rc kl_write_source__close(struct kl_write_source *source) {
 
     const struct kl_expr **output = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, source->n_outputs);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(p->eb->arena, struct kl_sink_col, source->n_outputs);
-    if (output == NULL || cols == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(output != NULL && cols != NULL, p->err);
     struct kl_select *sel = &source->scope->query->select;
     for (size_t i = 0; i < source->n_outputs; i++) {
         bool is_selected = i > 0 && i <= sel->n_output;
@@ -180,9 +178,7 @@ static enum kl_rc import_item(struct kl_row_scope *row, const struct kl_relation
     *item = *from;
     item->lockable = 0;
     item->columns = KL_ARENA_ARRAY(&row->planner.scratch, struct kl_scope_column, from->n_columns + 1);
-    if (item->columns == NULL) {
-        return kl_sql__no_memory(row->planner.err);
-    }
+    KL_TRY_ALLOC(item->columns != NULL, row->planner.err);
     for (size_t i = 0; i < from->n_columns; i++) {
         KL_TRY(import_column(row, r, &from->columns[i], &item->columns[i]));
     }
@@ -215,9 +211,7 @@ enum kl_rc kl_row_scope__add_source(struct kl_row_scope *row, struct kl_write_so
     struct kl_scope_column *columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, from->n_columns + 1);
     const struct kl_scope_column **visible =
         KL_ARENA_ARRAY(&p->scratch, const struct kl_scope_column *, s->n_columns + from->n_columns + 1);
-    if (row->joined == NULL || columns == NULL || visible == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(row->joined != NULL && columns != NULL && visible != NULL, p->err);
     for (size_t i = n_skipped; i < from->n_items; i++) {
         KL_TRY(import_item(row, r, &from->items[i]));
     }

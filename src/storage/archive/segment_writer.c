@@ -58,9 +58,7 @@ enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapsho
     struct kl_scan *ret, struct kl_err *err) {
     static const int16_t first[SYSTEM_SLOTS] = {KL_COL_SEQ, KL_COL_DELETED, KL_COL_ORIGIN, KL_COL_PREV};
     int16_t *slots = KL_ARENA_ARRAY(&m->arena, int16_t, SYSTEM_SLOTS + m->table->n_cols);
-    if (slots == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(slots != NULL, err);
     memcpy(slots, first, sizeof(first));
     for (size_t i = 0; i < m->table->n_cols; i++) {
         slots[SYSTEM_SLOTS + i] = (int16_t)i;
@@ -168,9 +166,7 @@ static enum kl_rc commit_file(
     }
     m->segment.path =
         kl_arena_printf(&m->arena, "%sbatch-%llu%s.parquet", dir, (unsigned long long)m->segment.number, suffix);
-    if (m->segment.path == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(m->segment.path != NULL, err);
 
     /* Until the commit, the file has a garbage record. The claim keeps a sweep on this node from deleting it, and
      * kl__segment_build_may_commit rejects the commit if another leader may have done so. */
@@ -255,9 +251,7 @@ static enum kl_rc put_manifest(
     }
     manifest.segments = list;
     kl_manifest_json(&manifest, json);
-    if (json->failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!json->failed, err);
 
     kl__manifest_path(newest.path, path);
     KL_TRY(kl_fault_check("segment.manifest", err));

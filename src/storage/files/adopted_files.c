@@ -51,9 +51,7 @@ static enum kl_rc sweep_partitions(
     struct sweep x, const char *template, const char *placeholder, struct kl_slice value, struct kl_err *err) {
     kl_auto_buf pattern = {0};
     kl__archive_put_pattern(template, placeholder, value, &pattern);
-    if (pattern.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!pattern.failed, err);
 
     /* List only the deepest directory that the pattern names without a wildcard or an escape. */
     size_t literal = strcspn(pattern.data, "*\\");

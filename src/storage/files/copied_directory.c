@@ -100,7 +100,7 @@ enum kl_rc kl__copied_describe(struct kl_engine *e, struct kl_buf *out, struct k
     kl_auto_arena arena;
     kl_arena_init(&arena, SCHEDULES_BYTES);
     KL_TRY(kl_backup_schedules_each(e->options.store, NULL, &arena, add_schedule, &d, err));
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* ---- the record ---- */

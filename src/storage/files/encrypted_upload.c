@@ -56,9 +56,7 @@ static enum kl_rc read_range(struct kl__upload_reader *r, struct kl_crypto_range
 
 enum kl_rc kl__upload_read(struct kl__upload_reader *r, struct kl_crypto_range range, struct kl_buf *out,
     const struct kl_deadline *until, struct kl_err *err) {
-    if (!kl_buf_reserve(out, range.length)) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(out, range.length), err);
     enum kl_rc rc = read_range(r, range, out->data + out->len, until, err);
     if (rc == KL_E_CORRUPT && kl__replica_replace(r->engine, &r->stored, until)) {
         kl_err_clear(err);

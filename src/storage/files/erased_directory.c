@@ -61,7 +61,7 @@ static enum kl_rc put_path(const struct kl__user_directory *of, const struct kl_
     kl_buf_puts(out, of->prefix);
     KL_TRY(kl__template_expand(of->template, of->table, scope, spelling, out, err));
     kl_buf_putc(out, '\0');
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* ---- backups and keyrings ---- */

@@ -218,9 +218,7 @@ enum kl_rc kl__inheritance_read(struct kl_engine *e, struct kl__inheritance *ret
     for (; kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__inherited x;
         const struct kl_slice key = kl_arena_dup(&ret->arena, kl_slice_from(kl_iter_key(it), 1));
-        if (key.ptr == NULL) {
-            return kl_fail_memory_limit(err);
-        }
+        KL_TRY_ALLOC(key.ptr != NULL, err);
         KL_TRY(kl__inherited_decode(key, kl_iter_value(it), &x, err));
         if (x.kind == 0) { /* an origin's key precedes those of its locations */
             origin = x.origin;

@@ -335,7 +335,7 @@ enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, st
     }
     const char *id = u.storage_id.len > 0 ? u.storage_id.ptr : t->options.storage_id;
     *ret = kl_arena_printf(arena, "%s", kl_tag_storage_of_user(user, id));
-    return *ret != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return *ret != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storage *s, const struct kl_table *t,

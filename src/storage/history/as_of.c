@@ -252,7 +252,7 @@ static enum kl_rc read_key(struct past_rows *s, const struct kl_access_path *pat
     for (size_t i = 0; s->key != NULL && i < t->n_pk; i++) {
         s->key = kl_val_dup(&s->key_arena, &key[i], &s->key[i]) ? s->key : NULL;
     }
-    return s->key != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return s->key != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const struct kl_access_path *path,

@@ -143,7 +143,7 @@ enum kl_rc kl__record_decode(
     }
     c.last_seq = id + (int64_t)span;
     if (arena != NULL && (c.tables = KL_ARENA_ARRAY(arena, struct kl__change_table, n + 1)) == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the change records read from the history do not fit in memory");
+        return kl_fail_memory(err);
     }
     for (; arena != NULL && c.n_tables < n; c.n_tables++) {
         struct kl__change_table *t = &c.tables[c.n_tables];
@@ -262,5 +262,5 @@ enum kl_rc kl__entry_after(
         }
     }
     *ret = x->has_after ? kl_buf_view(buf) : KL_SLICE_NONE;
-    return buf->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return buf->failed ? kl_fail_memory(err) : KL_OK;
 }

@@ -38,24 +38,18 @@ struct kl__journal {
     struct row_link *restored, *moved; /* in descending _seq order */
 };
 
-static enum kl_rc fail_out_of_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "the history of this commit does not fit in memory; change fewer rows");
-}
-
 /* ---- the user, actor and reason of a change ---- */
 
 static enum kl_rc copy_text(struct kl__writer *w, struct kl_slice text, struct kl_slice *ret, struct kl_err *err) {
     *ret = text.len > 0 ? kl_arena_dup(&w->drain, text) : KL_S("");
-    return ret->ptr != NULL ? KL_OK : fail_out_of_memory(err);
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Creates the journal, which collects the history of the current commit, with the session's user, actor and agent
  * token. */
 static enum kl_rc new_journal(struct kl__writer *w, const struct kl_session *s, struct kl_err *err) {
     struct kl__journal *j = KL_ARENA_NEW(&w->drain, struct kl__journal);
-    if (j == NULL) {
-        return fail_out_of_memory(err);
-    }
+    KL_TRY_ALLOC(j != NULL, err);
     j->first = w->kind == KL__PRIVATE ? 0 : w->n_changes;
     KL_TRY(copy_text(w, s->user, &j->record.user, err));
     KL_TRY(copy_text(w, s->actor.len > 0 ? s->actor : s->user, &j->record.actor, err));
@@ -72,9 +66,7 @@ static enum kl_rc new_journal(struct kl__writer *w, const struct kl_session *s, 
  * one. */
 static enum kl_rc copy_journal(struct kl__writer *w, struct kl_err *err) {
     struct kl__journal *copy = KL_ARENA_NEW(&w->drain, struct kl__journal);
-    if (copy == NULL) {
-        return fail_out_of_memory(err);
-    }
+    KL_TRY_ALLOC(copy != NULL, err);
     *copy = *w->journal;
     w->journal = copy;
     return KL_OK;
@@ -111,9 +103,7 @@ enum kl_rc kl__journal_mark_undo(
     KL_TRY(kl__journal_begin(w, s, err));
     struct kl__journal *j = w->journal;
     struct undone_change *u = KL_ARENA_NEW(&w->drain, struct undone_change);
-    if (u == NULL) {
-        return fail_out_of_memory(err);
-    }
+    KL_TRY_ALLOC(u != NULL, err);
     *u = (struct undone_change){j->undone, *scope, id};
     KL_TRY(copy_text(w, scope->user, &u->scope.user, err));
     j->undone = u;
@@ -127,9 +117,7 @@ enum kl_rc kl__journal_mark_rewrite(
     KL_TRY(kl__journal_begin(w, s, err));
     KL_TRY(copy_journal(w, err));
     struct rewritten_table *t = KL_ARENA_NEW(&w->drain, struct rewritten_table);
-    if (t == NULL) {
-        return fail_out_of_memory(err);
-    }
+    KL_TRY_ALLOC(t != NULL, err);
     *t = (struct rewritten_table){w->journal->rewritten, table};
     w->journal->rewritten = t;
     return KL_OK;
@@ -140,9 +128,7 @@ enum kl_rc kl__journal_mark_restored(
     KL_ASSERT(w->kind == KL__PRIVATE);
     KL_TRY(kl__journal_begin(w, s, err));
     struct row_link *r = KL_ARENA_NEW(&w->drain, struct row_link);
-    if (r == NULL) {
-        return fail_out_of_memory(err);
-    }
+    KL_TRY_ALLOC(r != NULL, err);
     *r = (struct row_link){w->journal->restored, seq, former_seq};
     w->journal->restored = r;
     return KL_OK;
@@ -151,9 +137,7 @@ enum kl_rc kl__journal_mark_restored(
 enum kl_rc kl__journal_mark_moved(struct kl__writer *w, int64_t seq, int64_t former_seq, struct kl_err *err) {
     KL_TRY(copy_journal(w, err));
     struct row_link *r = KL_ARENA_NEW(&w->drain, struct row_link);
-    if (r == NULL) {
-        return fail_out_of_memory(err);
-    }
+    KL_TRY_ALLOC(r != NULL, err);
     *r = (struct row_link){w->journal->moved, seq, former_seq};
     w->journal->moved = r;
     return KL_OK;
@@ -237,9 +221,7 @@ static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first,
     } else if (!existed_before && source->old_row.len > 0) {
         kl__entry_add_origin(source->old_row, source->prev_seq, value);
     }
-    if (counts == NULL || value->failed) {
-        return fail_out_of_memory(err);
-    }
+    KL_TRY_ALLOC(counts != NULL && !value->failed, err);
     if (!existed_before) {
         counts->inserted++;
     } else if (exists_after) {
@@ -311,9 +293,7 @@ static enum kl_rc link_restored(struct kl__writer *w, const struct kl_change **f
 
         struct kl_slice former = kl_arena_dup(&w->drain, kl_buf_view(&w->old));
         struct kl_change *update = KL_ARENA_NEW(&w->drain, struct kl_change);
-        if (w->old.failed || former.ptr == NULL || update == NULL) {
-            return fail_out_of_memory(err);
-        }
+        KL_TRY_ALLOC(!w->old.failed && former.ptr != NULL && update != NULL, err);
         *update = *firsts[i];
         update->op = KL_CHANGE_UPDATE;
         update->prev_seq = r->former_seq;
@@ -364,9 +344,7 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
     struct kl__journal *j = w->journal;
     size_t max_changes = w->n_changes - j->first, n = 0;
     const struct kl_change **recorded = KL_ARENA_ARRAY(&w->drain, const struct kl_change *, 3 * max_changes + 1);
-    if (recorded == NULL) {
-        return fail_out_of_memory(err);
-    }
+    KL_TRY_ALLOC(recorded != NULL, err);
     const struct kl_change **firsts = recorded + max_changes, **sources = firsts + max_changes;
     j->record.covers_cascades = true;
     for (size_t i = j->first; i < w->n_changes; i++) {

@@ -55,7 +55,7 @@ static enum kl_rc visit_change(const struct kl__change_list *l, const struct kl_
         kl_val_text(kl_buf_view(names)), kl_val_i64((int64_t)sum.inserted), kl_val_i64((int64_t)sum.updated),
         kl_val_i64((int64_t)sum.deleted), kl_val_bool(c->is_undo),
         undone_by != 0 ? kl_val_i64(undone_by) : kl_val_null(KL_T_BIGINT)};
-    return names->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : l->visit(l->ctx, row, err);
+    return names->failed ? kl_fail_memory(err) : l->visit(l->ctx, row, err);
 }
 
 /* Merges the changes of both scopes in id order, and emits one row for each id. */

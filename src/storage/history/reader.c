@@ -101,9 +101,7 @@ static enum kl_rc read_record(struct kl__history_reader *h, int64_t id, struct k
     struct kl__change_record *ret, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_slice value = kl_arena_dup(arena, kl_iter_value(h->records));
-    if (value.ptr == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the change records read from the history do not fit in memory");
-    }
+    KL_TRY_ALLOC(value.ptr != NULL, err);
     KL_TRY(kl__record_decode(value, id, arena, ret, err));
     if (!is_retained(h->cat, ret)) {
         kl_arena_rewind(arena, mark);

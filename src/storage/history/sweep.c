@@ -418,9 +418,7 @@ static enum kl_rc redact_entry(
 
     kl_buf_clear(&buffer);
     kl__entry_encode_erased(erases_before ? KL_SLICE_NONE : entry.before, entry.before_seq, &buffer);
-    if (buffer.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!buffer.failed, err);
     KL_TRY(prepare_batch(s, KL_SHARD_SHARED, err));
     kl_batch_put(s->batch, KL_CF_DEAD, kl_iter_key(it), kl_buf_view(&buffer));
     return KL_OK;

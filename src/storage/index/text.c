@@ -361,9 +361,7 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
 enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     struct kl__found *found = KL_ARENA_NEW(scan->arena, struct kl__found);
-    if (!found) {
-        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
-    }
+    KL_TRY_ALLOC(found, err);
     if (path->search == NULL) {
         enum kl_rc rc = find_within(e, scan, kl__search_alternative(path)->search, ORDERED_BYTES, ev, found, err);
         if (rc == KL_OK && found->upto > 0) {

@@ -269,9 +269,7 @@ static enum kl_rc read_rows(struct reader *r) {
     int16_t *slots = KL_ARENA_ARRAY(&arena, int16_t, t->n_cols + 1);
     struct kl_val *scanned = KL_ARENA_ARRAY(&arena, struct kl_val, t->n_cols + 1);
     struct kl_val *row = KL_ARENA_ARRAY(&arena, struct kl_val, t->n_cols);
-    if (slots == NULL || scanned == NULL || row == NULL) {
-        return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(slots != NULL && scanned != NULL && row != NULL, &x->err);
     struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
         .table = x->table,
         .bypass_policies = true,
@@ -354,9 +352,7 @@ static enum kl_rc send_puts(struct extension *x) {
 
 static enum kl_rc put(struct extension *x, const struct kl_key *key, struct kl_slice value) {
     struct put p = {kl_arena_dup(&x->arena, kl_key_view(key)), kl_arena_dup(&x->arena, value)};
-    if (!p.key.ptr || !p.value.ptr) {
-        return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(p.key.ptr && p.value.ptr, &x->err);
     x->puts[x->n_puts++] = p;
     x->put_bytes += p.key.len + p.value.len;
     return x->n_puts == PUTS_MAX || x->put_bytes >= PUTS_BYTES ? send_puts(x) : KL_OK;

@@ -352,9 +352,7 @@ static uint64_t count_joined(const struct search *s) {
 /* Opens the exact path with _seq as an additional last column. */
 static enum kl_rc open_unseen(struct search *s, struct kl_err *err) {
     int16_t *slots = KL_ARENA_ARRAY(s->scan.arena, int16_t, s->scan.n_slots + 1);
-    if (slots == NULL) {
-        return kl__scan_no_memory(err);
-    }
+    KL_TRY_ALLOC(slots != NULL, err);
     memcpy(slots, s->scan.slots, s->scan.n_slots * sizeof(*slots));
     slots[s->scan.n_slots++] = KL_COL_SEQ;
     s->scan.slots = slots;
@@ -396,9 +394,7 @@ static enum kl_rc join_next(struct kl_source *source, struct kl_val *row, struct
 /* Prepares the source to return the graph's rows. Returns KL_E_DECLINED if the exact path must be read instead. */
 static enum kl_rc open_graph(struct search *s, struct kl_err *err) {
     s->row = KL_ARENA_ARRAY(s->scan.arena, struct kl_val, s->scan.n_slots + 1);
-    if (s->row == NULL) {
-        return kl__scan_no_memory(err);
-    }
+    KL_TRY_ALLOC(s->row != NULL, err);
     KL_TRY(plan_batches(s, err));
     struct kl_scan candidates = s->scan;
     candidates.filter_ranges = NULL; /* disable segment pruning, so that only deleted rows count as dead */

@@ -64,7 +64,7 @@ static enum kl_rc load_local(struct kl_engine *e, struct kl__backfills *list, st
         kl_buf_slice(&records, kl_iter_key(it));
         kl_buf_slice(&records, kl_iter_value(it));
     }
-    KL_TRY(kl_iter_end(it, records.failed ? KL_E_NOMEM : KL_OK, err));
+    KL_TRY(kl_iter_end(it, records.failed ? kl_fail_memory(err) : KL_OK, err));
     return decode(kl_buf_view(&records), list, err);
 }
 
@@ -89,7 +89,7 @@ static enum kl_rc apply_saving(struct kl__cmd *c, struct kl__writer *w, struct k
 
 static enum kl_rc save(struct kl_engine *e, struct saving x, struct kl_err *err) {
     if (x.records->failed || x.records->len == 0) {
-        return x.records->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+        return x.records->failed ? kl_fail_memory(err) : KL_OK;
     }
     kl__awaited_init(&x.wait, e, KL_SHARD_META, apply_saving);
     return kl__awaited_end(&x.wait, kl__cmd_post(&x.wait.cmd), err);

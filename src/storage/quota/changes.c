@@ -159,9 +159,7 @@ static enum kl_rc add_delta(struct kl__writer *w, const struct kl__quota_delta *
     }
     struct kl__quota_delta copy = *more;
     copy.user = kl_arena_dup(&w->drain, more->user);
-    if (copy.user.ptr == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(copy.user.ptr != NULL, err);
     KL_GROW(q->all, q->cap, q->n + 1);
     q->all[q->n++] = copy;
     return KL_OK;

@@ -14,7 +14,7 @@ static enum kl_rc read_record(struct kl__writer *w, struct kl__shard *s, const s
     kl_file_column_key(&k, scope, table, id);
     KL_TRY(kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(&k), &w->idx, err));
     struct kl_slice record = kl_arena_dup(&w->scratch, kl_buf_view(&w->idx));
-    return record.ptr != NULL ? kl_file_column_decode(record, id, ret, err) : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return record.ptr != NULL ? kl_file_column_decode(record, id, ret, err) : kl_fail_memory(err);
 }
 
 /* Sets *ret to whether another file has the same content stored at the same path. */
@@ -71,9 +71,7 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
     KL_TRY(is_shared(w, s, scope, table, &f, &shared, err));
     if (!shared) {
         char *storage = text_of(w, f.storage_id), *path = text_of(w, f.path);
-        if (storage == NULL || path == NULL) {
-            return kl_fail(err, KL_E_NOMEM, "out of memory");
-        }
+        KL_TRY_ALLOC(storage != NULL && path != NULL, err);
         kl__garbage_put_replaced(w, s, storage, path, cause == KL__FILE_EXPIRED ? KL__GARBAGE_GRACE_S : 0);
     }
     return KL_OK;

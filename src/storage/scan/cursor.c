@@ -363,7 +363,7 @@ enum kl_rc kl__cursor_refill(struct kl__cursor *c, struct kl_err *err) {
     enum kl_rc rc = refill_from_store(c, err);
     c->entries->cost += c->n;
     if (rc == KL_OK && (c->keys.failed || c->resume.failed || c->span.failed)) {
-        rc = kl__scan_no_memory(err);
+        rc = kl_fail_memory(err);
     }
     if (rc != KL_OK) {
         c->n = 0;

@@ -128,9 +128,7 @@ static enum kl_rc copy_key(struct builder *b, bool above, struct kl_slice *ret) 
         return KL_OK;
     }
     char *bytes = kl_arena_alloc(b->ev->arena, len);
-    if (bytes == NULL) {
-        return kl__scan_no_memory(b->err);
-    }
+    KL_TRY_ALLOC(bytes != NULL, b->err);
     memcpy(bytes, b->key.data, len);
     bytes[len - 1] = (char)(bytes[len - 1] + above);
     *ret = kl_slice(bytes, len);
@@ -250,9 +248,7 @@ static enum kl_rc add_array(struct builder *b, struct kl_type type) {
     KL_TRY(kl_in_array_elements(b->arm->in_set, b->ev, &set, b->err));
     struct kl_val *vals = KL_ARENA_ARRAY(b->ev->arena, struct kl_val, set->n + 1);
     struct kl_range_values keys = {.in = vals};
-    if (vals == NULL) {
-        return kl__scan_no_memory(b->err);
-    }
+    KL_TRY_ALLOC(vals != NULL, b->err);
     for (size_t i = 0; i < set->n; i++) {
         /* skip values that cannot be cast, such as integers too large for the column */
         keys.n_in += kl_val_cast(&set->vals[i], type, KL_CAST_EXPLICIT, b->ev->arena, &vals[keys.n_in], NULL) == KL_OK;
@@ -281,9 +277,7 @@ static enum kl_rc add_set(struct builder *b) {
         return add_bounded(b, b->arm->n_eq, 0);
     }
     KL_TRY(rc);
-    if (!kl_set_keys(set, b->ev->subqueries->plan->subqueries[e->index], type, b->ev->arena, &keys)) {
-        return kl__scan_no_memory(b->err);
-    }
+    KL_TRY_ALLOC(kl_set_keys(set, b->ev->subqueries->plan->subqueries[e->index], type, b->ev->arena, &keys), b->err);
     return add_listed(b, &keys);
 }
 

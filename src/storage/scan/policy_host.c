@@ -286,9 +286,7 @@ enum kl_rc kl__policy_call(struct kl_subqueries *s, struct kl_frame *f, size_t n
     for (size_t i = 0; i < n_args; i++) {
         kl_array_encode_element(&f->values[i], &key);
     }
-    if (key.failed) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(!key.failed, err);
     const struct kl_val *cached = kl_map_get(&g->results->results, kl_buf_view(&key));
     if (cached != NULL) {
         *ret = *cached;

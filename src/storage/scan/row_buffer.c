@@ -11,19 +11,11 @@ struct kl__rows_chunk {
     struct kl_val vals[];
 };
 
-static enum kl_rc too_large(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE,
-        "the statement's rows exceed the memory limit of %zu MiB; process fewer rows at a time",
-        KL__ROWS_MAX_BYTES >> 20);
-}
-
 /* Implements the sink's begin callback by copying the column descriptions into the arena. */
 static enum kl_rc rows_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__rows *r = KL_CONTAINER_OF(s, struct kl__rows, sink);
     r->cols = kl_sink_cols_dup(&r->arena, cols, n);
-    if (r->cols == NULL) {
-        return too_large(err);
-    }
+    KL_TRY_ALLOC(r->cols != NULL, err);
     r->n_cols = n;
     return KL_OK;
 }
@@ -52,7 +44,7 @@ static enum kl_rc rows_row(struct kl_sink *s, const struct kl_val *vals, struct 
             to = NULL;
         }
     }
-    return to != NULL ? KL_OK : too_large(err);
+    return to != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 static void rows_end(struct kl_sink *s, uint64_t n) {

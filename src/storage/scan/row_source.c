@@ -32,10 +32,6 @@ enum kl_rc kl__fill_slots(const struct kl_table *t, const struct kl_row_view *v,
     return KL_OK;
 }
 
-enum kl_rc kl__scan_no_memory(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
-}
-
 /* ---- decoding stored rows ---- */
 
 enum kl_rc kl__row_source_fill(
@@ -83,9 +79,7 @@ static enum kl_rc test_policy_filter(struct kl__row_source *s, struct kl_err *er
     if (s->table->n_cols > KL_LEN(stack_row)) {
         row = kl_arena_alloc(arena, s->table->n_cols * sizeof(*row));
     }
-    if (row == NULL) {
-        return kl__scan_no_memory(err);
-    }
+    KL_TRY_ALLOC(row != NULL, err);
     for (const struct kl_policy_filter *g = s->policy_filter; g != NULL; g = g->next) {
         for (size_t i = 0; i < g->n_cols; i++) {
             enum kl_rc rc = kl_table_get(s->table, &s->view, (unsigned)g->cols[i], arena, &row[g->cols[i]]);

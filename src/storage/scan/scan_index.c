@@ -535,7 +535,7 @@ static enum kl_rc sort_rest(struct range_scan *s, struct candidate w, struct kl_
     struct kl_arena_mark mark = kl_arena_mark(&s->arena);
     enum kl_rc rc = kl__sort_rows(s->engine, &s->scan, &options, &s->ev, &s->heap, err);
     if (rc == KL_OK && !charge_memory(s, s->heap.n)) {
-        rc = kl__scan_no_memory(err);
+        rc = kl_fail_memory(err);
     }
 
     s->decide_at = NEVER; /* the sort is attempted only once */
@@ -952,7 +952,7 @@ static enum kl_rc start_scan(struct range_scan *s, const struct kl_eval *ev, str
         s->own_budget.limit = s->scan.thread == KL_THREAD_LOOP ? max_entries * KL_COST_STORED_ENTRY : UINT64_MAX;
         s->ev.budget = ev->budget != NULL ? &s->own_budget : NULL;
     }
-    return charge_memory(s, 0) ? KL_OK : kl__scan_no_memory(err);
+    return charge_memory(s, 0) ? KL_OK : kl_fail_memory(err);
 }
 
 static enum kl_rc range_rescan(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {

@@ -41,8 +41,6 @@ enum kl_rc kl__row_source_fill(
 /* Returns true if the scan must read the row itself, because a key or index entry does not provide everything it
  * needs. */
 bool kl__scan_needs_row(const struct kl_scan *scan);
-/* Sets `err` to report that the query exceeds its memory limit, and returns KL_E_TOO_LARGE. */
-enum kl_rc kl__scan_no_memory(struct kl_err *err);
 
 /* Opens a source over the partition's hot rows in the store, in _seq order (scan_rows.c). */
 enum kl_rc kl__scan_rows(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret);

@@ -275,7 +275,7 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
         is_latest_row(e, scan, &scope, s->seq)) {
         kl_buf_slice(&s->bytes, row); /* the statement's next lookup may evict the row */
         s->found = true;
-        return s->bytes.failed ? kl__scan_no_memory(err) : KL_OK;
+        return s->bytes.failed ? kl_fail_memory(err) : KL_OK;
     }
 
     enum kl_rc rc;
@@ -300,9 +300,7 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
 enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
     struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err) {
     struct point_scan *s = kl_arena_calloc(scan->arena, 1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
-    if (!s) {
-        return kl__scan_no_memory(err);
-    }
+    KL_TRY_ALLOC(s, err);
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
     s->base.source.next = point_next;
     s->base.source.close = point_close;
@@ -374,7 +372,7 @@ enum kl_rc kl__point_enable_rescan(struct kl_source *source, struct kl_engine *e
     s->rescan = KL_ARENA_NEW(scan->arena, struct rescan_state);
     if (s->rescan == NULL) {
         point_close(source);
-        return kl__scan_no_memory(err);
+        return kl_fail_memory(err);
     }
     *s->rescan = (struct rescan_state){.engine = e, .scan = *scan, .path = *path};
     s->rescan->scan.filter_ranges = NULL;

@@ -48,7 +48,7 @@ static enum kl_rc collect_row(struct kl_sink *sink, const struct kl_val *unused,
     }
     entry.key = kl_arena_dup(c->keys, entry.key);
     if (entry.key.ptr == NULL || c->heap->n == MAX_ROWS) {
-        return kl__scan_no_memory(err);
+        return kl_fail_memory(err);
     }
     KL_GROW(c->heap->list, c->heap->cap, c->heap->n + 1);
     c->heap->list[c->heap->n++] = (struct kl__heap_item){.entry = entry};
@@ -99,9 +99,7 @@ enum kl_rc kl__sort_rows(struct kl_engine *e, const struct kl_scan *scan, const 
     struct kl_scan narrow = *scan;
     narrow.n_slots = c.first + c.n_cols + 1;
     int16_t *slots = KL_ARENA_ARRAY(ev->arena, int16_t, narrow.n_slots);
-    if (slots == NULL) {
-        return kl__scan_no_memory(err);
-    }
+    KL_TRY_ALLOC(slots != NULL, err);
     for (size_t i = 0; i + 1 < narrow.n_slots; i++) {
         slots[i] = i < c.first ? p->residual->slots[i] : (int16_t)cols[i - c.first];
     }

@@ -620,9 +620,7 @@ static enum kl_rc put_page(struct cursor *c, struct kl_buf *out, struct kl_err *
     kl_buf_lstr(out, rc == KL_OK ? kl_key_view(&s->prefix) : KL_S(""));
     kl_buf_le64(out, c->id);
     kl_buf_le16(out, kl__own_group(c->engine));
-    if (out->failed) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(!out->failed, err);
     return rc == KL_E_END ? KL_OK : rc;
 }
 

@@ -404,9 +404,7 @@ enum kl_rc kl__broadcast_add(
     kl_buf_slice(batch, added.origin);
     put_field(batch, added.topic);
     put_field(batch, added.message);
-    if (batch->failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory for the broadcasts of a transaction");
-    }
+    KL_TRY_ALLOC(!batch->failed, err);
     if (rc != KL_OK) {
         remove_repetition(batch, at, LOSS_SEARCH_BYTES);
     }

@@ -344,7 +344,7 @@ enum kl_rc kl__tag_map_read(struct kl_kv *s, struct kl_snapshot *snap, struct kl
     }
     kl_buf_slice(out, record.value);
     kl_pinned_release(&record);
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl__tag_map_load(const struct kl_engine *e, struct kl_err *err) {

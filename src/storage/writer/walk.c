@@ -112,9 +112,7 @@ static enum kl_rc commit_work(struct kl__walk *walk, uint16_t shard, struct kl_e
     if (!has_work(walk)) {
         return KL_OK;
     }
-    if (walk->items.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!walk->items.failed, err);
     if (walk->prepare != NULL) {
         KL_TRY(walk->prepare(walk, err));
     }

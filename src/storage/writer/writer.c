@@ -256,7 +256,7 @@ enum kl_rc kl__writer_take(
         struct kl_change c = from->changes[i];
         if (renumber_row(&from->drain, &c.new_row, c.seq, seqs) != KL_OK ||
             renumber_row(&from->drain, &c.old_row, c.prev_seq, seqs) != KL_OK) {
-            return kl_fail(err, KL_E_TOO_LARGE, "the changes of the transaction do not fit in memory");
+            return kl_fail_memory(err);
         }
         c.seq = kl_seq_resolve(c.seq, seqs);
         c.prev_seq = kl_seq_resolve(c.prev_seq, seqs);

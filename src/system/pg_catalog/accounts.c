@@ -81,9 +81,7 @@ enum kl_rc kl__pg_accounts_next(struct kl__pg_rows *r, struct kl_err *err) {
         if (u.deleted_us == 0) {
             put_account(r, &u);
         }
-        if (r->failed) {
-            return kl_fail(err, KL_E_TOO_LARGE, "%s exceeds the memory limit of a query", r->relation->qualified.ptr);
-        }
+        KL_TRY_ALLOC(!r->failed, err);
     }
     return KL_OK;
 }

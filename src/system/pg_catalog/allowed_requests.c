@@ -157,7 +157,7 @@ static enum kl_rc add_plan(struct binding *b, const struct kl_plan *p, bool is_l
     if (p->kind == KL_PLAN_USE) {
         b->session.ns = kl_arena_dup(&b->arena, p->name);
     }
-    return b->session.ns.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return b->session.ns.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* ---- binding ---- */
@@ -321,7 +321,7 @@ static enum kl_rc replace_files(struct binding *b, struct kl_slice sql, struct k
     }
     kl_buf_slice(&text, kl_slice_from(sql, copied));
     *ret = kl_arena_dup(&b->arena, kl_buf_view(&text));
-    return text.failed || ret->ptr == NULL ? kl_fail_memory_limit(err) : KL_OK;
+    return text.failed || ret->ptr == NULL ? kl_fail_memory(err) : KL_OK;
 }
 
 /* Binds the statements of an SQL string, which share its parameters. */
@@ -333,9 +333,7 @@ static enum kl_rc bind_text(struct binding *b, struct kl_slice sql, struct kl_er
     b->types = KL_ARENA_ARRAY(&b->arena, struct kl_type, b->n_params + 1);
     b->vals = KL_ARENA_ARRAY(&b->arena, struct kl_val, b->n_params + 1);
     b->params = KL_ARENA_ARRAY(&b->arena, struct parameter, b->n_params + 1);
-    if (b->types == NULL || b->vals == NULL || b->params == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(b->types != NULL && b->vals != NULL && b->params != NULL, err);
     for (size_t i = 0; i < b->n_params; i++) {
         b->types[i] = KL_TYPE(NULL);
     }
@@ -403,7 +401,7 @@ static enum kl_rc describe(struct kl__pg_catalog *c, struct kl_reached_routines 
     kl_buf_puts(out, "],\"omitted\":[");
     kl_buf_slice(out, kl_buf_view(&b.omitted));
     kl_buf_printf(out, "],\"routines\":%.*s}", KL_FMT(kl_buf_view(&findings)));
-    return b.columns.failed || b.omitted.failed || findings.failed || out->failed ? kl_fail_memory_limit(err) : KL_OK;
+    return b.columns.failed || b.omitted.failed || findings.failed || out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* ---- the rows ---- */
@@ -472,9 +470,7 @@ static enum kl_rc get_result(struct object o, struct kl_slice *ret, struct kl_er
     kl_buf_varint(&key, o.table != NULL ? o.table->id : 0);
     kl_buf_lstr(&key, kl_slice_str(o.function != NULL ? o.function->definition : ""));
     kl_buf_slice(&key, o.sql);
-    if (key.failed) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(!key.failed, err);
 
     struct kl_slice result = kl__descriptions_get(l->cache, kl_buf_view(&key));
     enum kl_rc rc = KL_OK;
@@ -495,7 +491,7 @@ static enum kl_rc get_result(struct object o, struct kl_slice *ret, struct kl_er
     }
     *ret = kl_arena_dup(&l->rows->arena, result);
     if (rc == KL_OK && (o.result.failed || ret->ptr == NULL)) {
-        rc = kl_fail_memory_limit(err);
+        rc = kl_fail_memory(err);
     }
     kl_buf_deinit(&o.definition);
     kl_buf_deinit(&o.result);

@@ -435,7 +435,7 @@ static void add_foreign_keys(struct kl__pg_catalog *c, const struct kl__pg_objec
 }
 
 static enum kl_rc check_memory(const struct kl__pg_catalog *c, struct kl_err *err) {
-    return c->failed ? kl_fail(err, KL_E_TOO_LARGE, "pg_catalog exceeds the memory limit of a query") : KL_OK;
+    return c->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err) {

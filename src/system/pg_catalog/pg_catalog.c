@@ -55,7 +55,7 @@ enum kl_rc kl__pg_catalog_scan(struct kl__pg_catalog *c, const struct kl_table *
     struct kl__pg_rows *r = kl__pg_rows_new(c, t, slots, n_slots);
     enum kl_rc rc = fill != NULL ? fill(r, err) : KL_OK;
     if (r->failed) {
-        rc = kl_fail(err, KL_E_TOO_LARGE, "%s exceeds the memory limit of a query", t->qualified.ptr);
+        rc = kl_fail_memory(err);
     }
     if (rc != KL_OK) {
         r->source.close(&r->source);
@@ -85,9 +85,7 @@ enum kl_rc kl__pg_catalog_call(struct kl__pg_catalog *c, const struct kl_val *ar
     enum kl_rc rc = functions[args[0].i](&f);
     if (rc == KL_OK && !f.is_null) {
         *ret = kl_val_text(kl_arena_dup(arena, kl_buf_view(&f.out)));
-        rc = ret->s != NULL && !f.out.failed
-                 ? KL_OK
-                 : kl_fail(err, KL_E_TOO_LARGE, "result of a catalog function exceeds the memory limit of a query");
+        rc = ret->s != NULL && !f.out.failed ? KL_OK : kl_fail_memory(err);
     }
     kl_buf_deinit(&f.out);
     return rc;

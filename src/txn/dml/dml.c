@@ -323,9 +323,7 @@ static enum kl_rc is_row_visible(struct kl__dml *d, size_t i, int64_t seq, bool 
     struct kl_eval ev = d->ev;
     ev.row = row;
     KL_TRY(kl__dml_check_stop(d, i));
-    if (row == NULL) {
-        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(row != NULL, d->err);
     KL_TRY(kl__dml_get_row(d, seq, &bytes));
     KL_TRY(kl__dml_open_row(d, bytes, seq, &view, row));
     return kl_policy_filter_test(d->cmd->bound->plan->write->file_policy_filter, &ev, ret, d->err);
@@ -349,9 +347,7 @@ enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
         return KL_OK;
     }
     struct kl_val *out = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, p->n_returning);
-    if (out == NULL) {
-        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(out != NULL, d->err);
     ev.row = vals;
     for (size_t i = 0; i < p->n_returning; i++) {
         KL_TRY(kl_expr_eval(p->returning[i], &ev, &out[i], d->err));

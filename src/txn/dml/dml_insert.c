@@ -166,9 +166,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
 
     /* The row is in the writer's buffer, which the next row lookup overwrites. */
     bytes = kl_arena_dup(&d->writer->scratch, bytes);
-    if (bytes.ptr == NULL) {
-        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(bytes.ptr != NULL, d->err);
     KL_TRY(kl__dml_open_row(d, bytes, old_seq, &view, in->wide));
     memcpy(in->wide + n + 1, in->vals, n * sizeof(*in->vals));
     memcpy(in->vals, in->wide, (n + 1) * sizeof(*in->vals));
@@ -252,7 +250,7 @@ static enum kl_rc insert_stream_row(struct inserting *in) {
     KL_TRY(kl_row_encode(d->table->layout, &head, in->vals, &d->writer->row, d->err));
     struct kl_slice bytes = kl_arena_dup(&d->writer->drain, kl_buf_view(&d->writer->row));
     if (bytes.ptr == NULL || (d->table->n_pk > 0 && key.ptr == NULL)) {
-        return kl_fail(d->err, KL_E_TOO_LARGE, "the inserted rows exceed the memory limit of a single write");
+        return kl_fail_memory(d->err);
     }
     if (!kl__owns_global_data(d->writer->engine)) {
         const struct kl_change change = {.op = KL_CHANGE_INSERT,
@@ -474,9 +472,7 @@ enum kl_rc kl__dml_insert_row(struct kl__dml *d) {
         .plan = d->cmd->bound->plan->insert,
         .vals = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols + 1),
         .key = &key};
-    if (in.vals == NULL) {
-        return kl_fail_memory_limit(d->err);
-    }
+    KL_TRY_ALLOC(in.vals != NULL, d->err);
     KL_TRY(kl_sql_insert_row(d->cmd->bound, 0, &d->ev, in.vals, d->err));
 
     /* The cached bound is looked up for each row, because the statement's other writes can discard it. */
@@ -501,7 +497,7 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
         .deadline_ns = kl_clock_mono_ns() + (int64_t)d->table->options.ttl_seconds * 1000000000,
     };
     if (in.vals == NULL || in.wide == NULL || (stream && in.stream == NULL)) {
-        return kl_fail(d->err, KL_E_TOO_LARGE, "the inserted rows exceed the memory limit of a single write");
+        return kl_fail_memory(d->err);
     }
 
     struct kl__stream_rows rows = {

@@ -47,9 +47,7 @@ static enum kl_rc change_row(struct merging *m, const struct kl_merge_action *ac
     }
     KL_TRY(rc);
     bytes = kl_arena_dup(&d->writer->scratch, bytes);
-    if (bytes.ptr == NULL) {
-        return kl_fail_memory_limit(d->err);
-    }
+    KL_TRY_ALLOC(bytes.ptr != NULL, d->err);
 
     if (action->policy_filter != NULL) {
         struct kl_row_view view;
@@ -114,9 +112,7 @@ enum kl_rc kl__dml_merge(struct kl__dml *d) {
     __attribute__((cleanup(merging_deinit))) struct merging m = {
         .dml = d, .row = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, 2 * (d->table->n_cols + 1))};
     kl_map_init(&m.affected);
-    if (m.row == NULL) {
-        return kl_fail_memory_limit(d->err);
-    }
+    KL_TRY_ALLOC(m.row != NULL, d->err);
 
     struct kl__rows_pos pos = {0};
     const struct kl_val *input;

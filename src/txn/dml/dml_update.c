@@ -379,9 +379,7 @@ static enum kl_rc old_for_triggers(
     }
     struct kl_val *copy = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols + 1);
     const char *id = kl_arena_printf(&d->writer->scratch, "%lld", (long long)(d->cmd->ctx->document_id ^ 1));
-    if (copy == NULL || id == NULL) {
-        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(copy != NULL && id != NULL, d->err);
     *ret = memcpy(copy, row, (d->table->n_cols + 1) * sizeof(*row));
     copy[document] = kl_val_str(KL_T_DOCUMENT, kl_slice_str(id));
     return KL_OK;
@@ -565,9 +563,7 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
     struct matches m = {.end = &m.first};
     struct kl_val *row = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols + 1);
     struct kl_val *vals = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols + 1);
-    if (row == NULL || vals == NULL) {
-        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(row != NULL && vals != NULL, d->err);
     d->ev.row = row;
     if (d->cmd->input_rows != NULL) {
         KL_TRY(collect_input_rows(d, &m));

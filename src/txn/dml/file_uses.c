@@ -34,9 +34,7 @@ static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file_column
     }
     KL_TRY(rc);
     struct kl_slice record = kl_arena_dup(&d->writer->scratch, kl_buf_view(&d->writer->idx));
-    if (record.ptr == NULL) {
-        return kl_fail(d->err, KL_E_TOO_LARGE, "the statement references more files than fit in memory");
-    }
+    KL_TRY_ALLOC(record.ptr != NULL, d->err);
     return kl_file_column_decode(record, id, ret, d->err);
 }
 
@@ -157,7 +155,7 @@ static enum kl_rc resolve_value(
     struct kl_slice copy = text.failed ? KL_SLICE_NONE : kl_arena_dup(&d->writer->scratch, kl_buf_view(&text));
     kl_buf_deinit(&text);
     *v = kl_val_str(KL_T_FILE, copy);
-    return copy.ptr != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
+    return copy.ptr != NULL ? KL_OK : kl_fail_memory(d->err);
 }
 
 static enum kl_rc reject_document(struct kl__dml *d, const struct kl_column *c) {
@@ -265,7 +263,7 @@ static enum kl_rc resolve_document(struct kl__dml *d, const struct kl_column *c,
     KL_TRY(reject_copied_document(d, c, id));
     const char *text = kl_arena_printf(&d->writer->scratch, "%lld", (long long)kl__document_new_id(0));
     *v = kl_val_str(KL_T_DOCUMENT, kl_slice_str(text));
-    return text != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
+    return text != NULL ? KL_OK : kl_fail_memory(d->err);
 }
 
 enum kl_rc kl__files_resolve(

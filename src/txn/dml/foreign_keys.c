@@ -870,7 +870,7 @@ enum kl_rc kl__keys_set_mode(
             m->key.name = kl_arena_dup(&w->drain, kl_slice_str(c->keys[i].name)).ptr;
         }
         if (m == NULL || (c->n > 0 && (m->key.ns == NULL || m->key.name == NULL))) {
-            return kl_fail(err, KL_E_TOO_LARGE, "the transaction exceeds its memory limit");
+            return kl_fail_memory(err);
         }
         m->deferred = c->deferred;
         m->next = c->n > 0 ? w->deferred.modes : NULL;

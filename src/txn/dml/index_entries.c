@@ -43,9 +43,7 @@ enum kl_rc kl__index_entry_of(const struct kl__indexer *in, const struct kl_inde
     const struct kl_table *t = in->table;
     struct kl_val *vals = KL_ARENA_ARRAY(in->arena, struct kl_val, t->n_cols);
     bool is_computed = kl_index_is_computed(ix);
-    if (vals == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(vals != NULL, err);
     for (unsigned i = 0; i < (is_computed ? t->n_cols : ix->n_cols); i++) {
         unsigned col = is_computed ? i : ix->cols[i];
         KL_TRY(kl_table_get(t, row, col, in->arena, &vals[col]));

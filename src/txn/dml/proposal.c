@@ -18,7 +18,7 @@ static enum kl_rc put_table(const struct kl_table *t, struct kl_buf *out, struct
     KL_TRY(kl_table_encode(t, &record, err));
     kl_buf_le32(out, t->id);
     kl_buf_lstr(out, kl_buf_view(&record));
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return out->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 static enum kl_rc read_table(struct kl_reader *r, struct kl_table **ret, struct kl_err *err) {
@@ -175,9 +175,7 @@ static bool has_lost_value(const struct kl_table *t, const struct kl_row_view *r
 enum kl_rc kl__check_definition(const struct kl_table *t, struct kl_expr *const *checks, const struct kl_row_view *row,
     struct kl_slice user, struct kl_arena *arena, struct kl_err *err) {
     struct kl_val *vals = KL_ARENA_ARRAY(arena, struct kl_val, t->n_cols + 1), ok;
-    if (vals == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(vals != NULL, err);
     for (size_t i = 0; i < t->n_cols; i++) {
         const struct kl_column *c = &t->cols[i];
         if (kl_table_get(t, row, (unsigned)i, arena, &vals[i]) != KL_OK ||

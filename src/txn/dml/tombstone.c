@@ -35,9 +35,7 @@ static enum kl_rc shorten(
     const struct kl_table *t = d->table;
     struct kl_val *values = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, t->n_cols);
     bool has_long = false;
-    if (values == NULL) {
-        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(values != NULL, d->err);
     for (size_t i = 0; i < t->n_cols; i++) {
         bool is_long = !row[i].null && row[i].len > KL_TOMBSTONE_VALUE_BYTES && t->cols[i].pk_pos == 0 &&
                        !(keeps_links && links_rows(t, i));
@@ -52,7 +50,7 @@ static enum kl_rc shorten(
     kl_buf_clear(&d->writer->value);
     KL_TRY(kl_row_encode(t->layout, &head, values, &d->writer->value, d->err));
     *ret = kl_arena_dup(&d->writer->scratch, kl_buf_view(&d->writer->value));
-    return ret->ptr != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
+    return ret->ptr != NULL ? KL_OK : kl_fail_memory(d->err);
 }
 
 size_t kl__whole_rows_bytes(const struct kl__dml *d) {

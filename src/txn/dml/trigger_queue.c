@@ -155,9 +155,7 @@ static enum kl_rc fill_table(struct kl__trigger_queue *queue, const struct kl__t
     KL_TRY(kl_array_finish(&rows, NULL, &f->values[variable], err));
 
     struct kl__transition_table *table = KL_ARENA_NEW(&queue->arena, struct kl__transition_table);
-    if (table == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(table != NULL, err);
     *table = (struct kl__transition_table){queue->tables, declared, f->values[variable]};
     queue->tables = table;
     return KL_OK;

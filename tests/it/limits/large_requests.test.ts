@@ -148,7 +148,7 @@ describe('lowered limits', { concurrency: false }, () => {
     assert.match(await errorOf(query(`SELECT '${text(9 * MIB)}'`)), tooLarge);
     assert.match(
       await errorOf(parse('SELECT $1'), bind([text(6 * MIB)]), execute(), sync),
-      /^53200 .*user_memory_bytes/,
+      /^54000 .*user_memory_bytes/,
     );
     assert.equal(await wire.value('SELECT count(*) FROM states'), '0');
 

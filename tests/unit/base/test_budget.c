@@ -201,6 +201,44 @@ static void small_unread_responses_have_a_limit_for_each_user(void **state) {
     kl_budget_free(b);
 }
 
+/* Checks that the cause of the last refusal chooses the error, whatever was refused before. */
+static void the_cause_of_a_refusal_chooses_the_error(void **state) {
+    struct kl_budget *b = kl_budget_new(64 * MIB, 16 * MIB);
+    struct kl_charge c = begin(b, "ana"), concurrent = begin(b, "ana");
+    struct kl_arena limited = {.limit = MIB}, charged = {.charge = &c};
+    struct kl_err err;
+#if !defined(__SANITIZE_ADDRESS__) && !defined(__SANITIZE_THREAD__) /* they abort on an impossible size */
+    struct kl_arena unlimited = {.limit = SIZE_MAX};
+    assert_null(kl_arena_alloc(&unlimited, SIZE_MAX / 4));
+    assert_int_equal(kl_fail_memory(&err), KL_E_MEMORY_LOW);
+    kl_arena_deinit(&unlimited);
+    assert_false(kl_buf_reserve(&(struct kl_buf){.limit = MIB}, 2 * MIB));
+    assert_int_equal(kl_fail_memory(&err), KL_E_TOO_LARGE);
+    assert_false(kl_buf_reserve(&(struct kl_buf){.limit = SIZE_MAX / 2}, SIZE_MAX / 4));
+    assert_int_equal(kl_fail_memory(&err), KL_E_MEMORY_LOW);
+#endif
+    assert_null(kl_arena_alloc(&limited, 2 * MIB));
+    assert_int_equal(kl_charge_prefer_error(&c, kl_fail_memory(&err), &err), KL_E_TOO_LARGE);
+    const struct kl_err over_limit = err;
+
+    assert_null(kl_arena_alloc(&charged, 17 * MIB));
+    assert_int_equal(kl_charge_prefer_error(&c, kl_fail_memory(&err), &err), KL_E_TOO_LARGE);
+    assert_non_null(strstr(err.msg, "limits.user_memory_bytes"));
+    assert_string_equal(err.hint, over_limit.hint);
+
+    assert_true(kl_charge_add(&concurrent, 10 * MIB));
+    assert_null(kl_arena_alloc(&charged, 10 * MIB));
+    assert_int_equal(kl_charge_prefer_error(&c, kl_fail_memory(&err), &err), KL_E_OVERLOADED);
+    assert_int_equal(kl_charge_prefer_error(&c, KL_OK, &err), KL_OK);
+    assert_int_equal(kl_charge_prefer_error(&c, KL_E_CANCELLED, &err), KL_E_CANCELLED);
+
+    kl_arena_deinit(&limited);
+    kl_arena_deinit(&charged);
+    kl_charge_end(&concurrent);
+    kl_charge_end(&c);
+    kl_budget_free(b);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_per_user_limit_affects_only_that_user),
@@ -210,6 +248,7 @@ int main(void) {
         cmocka_unit_test(a_resized_charge_takes_small_steps),
         cmocka_unit_test(small_unread_responses_have_a_limit_for_each_user),
         cmocka_unit_test(buffers_and_arenas_charge_their_memory),
+        cmocka_unit_test(the_cause_of_a_refusal_chooses_the_error),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

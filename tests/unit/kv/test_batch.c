@@ -420,7 +420,7 @@ static void test_unused_save_points(void **state) {
 }
 
 /* Checks that 3 MiB values can be read before and after a commit, and that a buffer that is too small causes
- * KL_E_NOMEM. */
+ * KL_E_TOO_LARGE. */
 static void test_large_values(void **state) {
     kl_batch_clear(batch);
     size_t n = 3u << 20;
@@ -439,7 +439,7 @@ static void test_large_values(void **state) {
     struct kl_buf small;
     struct kl_err err = {0};
     kl_buf_init(&small, 1000);
-    assert_int_equal(kl_batch_get(batch, KL_CF_META, KL_S("big"), &small, &err), KL_E_NOMEM);
+    assert_int_equal(kl_batch_get(batch, KL_CF_META, KL_S("big"), &small, &err), KL_E_TOO_LARGE);
     kl_buf_deinit(&small);
     kl_buf_deinit(&buf);
     free(big);

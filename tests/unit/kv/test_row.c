@@ -359,7 +359,7 @@ static void test_size_limit(void **state) {
     kl_buf_init(&small, 50);
     assert_int_equal(kl_row_encode(&l, &head, vals, &small, &err), KL_E_TOO_LARGE);
     vals[1].len = 0;
-    assert_int_equal(kl_row_encode(&l, &head, vals, &small, &err), KL_E_NOMEM);
+    assert_int_equal(kl_row_encode(&l, &head, vals, &small, &err), KL_E_TOO_LARGE);
     assert_int_equal(small.len, 0);
     kl_buf_deinit(&small);
     free(text);

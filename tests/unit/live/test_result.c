@@ -646,7 +646,7 @@ static void failed_diff_adopts_run(void **state) {
     kl_fault_set("live.diff:1");
     enum kl_rc rc = kl_live__result_diff(r, to_text, &out, &err);
     kl_fault_set(NULL);
-    assert_int_equal(rc, KL_E_NOMEM);
+    assert_int_equal(rc, KL_E_TOO_LARGE);
     assert_int_equal(kl_live__result_rows(r)->n, 1);
     put_row(kl_live__result_rows(r), 0, &out);
     kl_buf_u8(&out, 0);

@@ -121,9 +121,7 @@ static enum kl_rc add_omitted(struct kl__row_filter *f, const struct row *row, s
 static enum kl_rc decode_row(struct kl__row_filter *f, struct row *row, struct kl_err *err) {
     kl_arena_reset(&f->arena);
     row->vals = KL_ARENA_ARRAY(&f->arena, struct kl_val, f->decoder->n_cols + 1);
-    if (row->vals == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(row->vals != NULL, err);
     for (unsigned i = 0; i < f->decoder->n_cols; i++) {
         if (kl_table_get(f->decoder, row->view, i, &f->arena, &row->vals[i]) != KL_OK) {
             return kl_fail(err, KL_E_CORRUPT, "row %lld of the backup cannot be read", (long long)row->view->head.seq);

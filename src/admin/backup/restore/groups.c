@@ -21,7 +21,7 @@ static enum kl_rc add_topic(struct phase *p, struct kl_topic *t, struct kl_err *
         kl_buf_le32(&p->consumers, t->id);
         kl_buf_lstr(&p->consumers, kl_slice(e->key, e->key_len));
     }
-    return p->consumers.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return p->consumers.failed ? kl_fail_memory(err) : KL_OK;
 }
 
 /* Lists the consumer groups of the topics that any run of the job has created on a sharded cluster. */

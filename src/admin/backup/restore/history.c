@@ -43,9 +43,7 @@ static enum kl_rc convert_row(
         return KL_OK;
     }
     struct kl_val *vals = KL_ARENA_ARRAY(arena, struct kl_val, t->n_cols + 1);
-    if (vals == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(vals != NULL, err);
     if (kl_table_open_row(copy->decoder, row, seq, &view) != KL_OK) {
         return kl__backup_fail_records(err);
     }
@@ -96,9 +94,7 @@ static enum kl_rc copy_entry(struct copying *c, struct kl_err *err) {
             kl__entry_add_origin(kl_buf_view(&c->after), x.seq, &c->entry);
         }
     }
-    if (c->entry.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!c->entry.failed, err);
     kl__entry_key(&key, copy->scope, copy->target->id, x.seq);
     kl_batch_put(c->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&c->entry));
     return KL_OK;

@@ -129,9 +129,7 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
     }
     KL_TRY(insert_text(r, t, &insert, err));
     const char *remove = kl_arena_printf(&r->arena, "DELETE FROM \"%s\".\"%s\" WHERE TRUE", t->ns, t->name);
-    if (remove == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(remove != NULL, err);
     struct kl_sql_ctx ctx = {
         .cat = cat, .session = &r->session, .forbids_source_query = true, .restores = true, .skips_triggers = true};
     KL_TRY(kl_sql_bind(&ctx, kl_slice_str(remove), NULL, 0, &r->arena, &r->remove, err));

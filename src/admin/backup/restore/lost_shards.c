@@ -76,9 +76,7 @@ enum kl_rc kl__restore_lost_shards(struct kl__restore_run *run, struct kl_err *e
     struct activation x = {.run = run, .epochs = KL_ARENA_ARRAY(&run->arena, uint32_t, e->n_shards)};
     char *is_lost = KL_ARENA_ARRAY(&run->arena, char, e->n_shards);
     unsigned n_lost = 0;
-    if (x.epochs == NULL || is_lost == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(x.epochs != NULL && is_lost != NULL, err);
     for (unsigned shard = 0; shard < e->n_shards; shard++) {
         const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
         is_lost[shard] = (char)p.is_lost;

@@ -62,7 +62,7 @@ enum kl_rc kl__restore_out_add(struct kl__restore_out *o, uint16_t shard, const 
     kl_buf_lstr(b, op->key);
     kl_buf_lstr(b, op->value);
     o->bytes += b->len - before;
-    return b->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    return b->failed ? kl_fail_memory(err) : KL_OK;
 }
 
 static bool append_key(struct kl_key *k, struct kl_slice rest) {

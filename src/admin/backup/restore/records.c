@@ -237,9 +237,7 @@ static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, str
     struct kl__change_table *tables =
         KL_ARENA_ARRAY(&w->scratch, struct kl__change_table, c.n_tables + restored->n_tables + 1);
     size_t n = 0;
-    if (tables == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(tables != NULL, err);
     for (size_t i = 0; i < c.n_tables; i++) {
         if (kl_cat_table_by_id(m->cat, c.tables[i].id) != NULL) {
             tables[n++] = c.tables[i];

@@ -52,8 +52,6 @@ struct kl__replay {
     uint64_t numbers[UINT16_MAX + 1];
 };
 
-static enum kl_rc no_memory(struct kl_err *err) { return kl_fail(err, KL_E_NOMEM, "out of memory"); }
-
 /* ---- definitions ---- */
 
 static bool has_id(enum kl__backup_kind kind) { return kind == KL__BACKUP_TABLE || kind == KL__BACKUP_TOPIC; }
@@ -102,7 +100,7 @@ static enum kl_rc record_definition(struct kl__replay *r, const struct kl_op *op
         d.name = kl_arena_dup(&r->arena, d.name);
         if (c == NULL) {
             kl_buf_deinit(&key_buf);
-            return no_memory(err);
+            return kl_fail_memory(err);
         }
         *c = (struct change){.definition = d};
         kl_map_put(&r->changes, key, c);
@@ -122,7 +120,7 @@ static enum kl_rc record_definition(struct kl__replay *r, const struct kl_op *op
         return KL_OK;
     }
     c->definition.record = kl_arena_dup(&r->arena, op->value);
-    return c->definition.record.ptr != NULL || op->value.len == 0 ? KL_OK : no_memory(err);
+    return c->definition.record.ptr != NULL || op->value.len == 0 ? KL_OK : kl_fail_memory(err);
 }
 
 /* Collects changed definitions and erasures in the first pass over the log. A range deletion of all of a user's rows
@@ -150,7 +148,7 @@ static enum kl_rc record_name(struct kl__replay *r, const struct kl__backup_defi
     struct kl_slice name = kl_arena_dup(&r->arena, t->qualified);
     kl_map_put(&r->names, kl_slice(&d->id, sizeof(d->id)), (void *)name.ptr);
     kl_table_unref(t);
-    return name.ptr != NULL ? KL_OK : no_memory(err);
+    return name.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Converts a topic record from the log to the form in a backup, with its namespace and the names of its source
@@ -161,7 +159,7 @@ static enum kl_rc export_topic(struct kl__replay *r, struct kl__backup_definitio
     d->record = rc == KL_OK ? kl_arena_dup(&r->arena, kl_buf_view(&out)) : KL_SLICE_NONE;
     kl_buf_deinit(&out);
     KL_TRY(rc);
-    return d->record.ptr != NULL && d->name.ptr != NULL ? KL_OK : no_memory(err);
+    return d->record.ptr != NULL && d->name.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 struct merge {
@@ -189,9 +187,7 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
         c->done = true;
         if (d.kind == KL__BACKUP_USER || d.kind == KL__BACKUP_TOKEN) {
             c->definition.base = kl_arena_dup(&m->replay->arena, d.record);
-            if (c->definition.base.ptr == NULL) {
-                return no_memory(err);
-            }
+            KL_TRY_ALLOC(c->definition.base.ptr != NULL, err);
         }
         d.base = d.record;
         d.record = c->definition.record;
@@ -323,9 +319,7 @@ static enum kl_rc walk_log(struct kl__replay *r, visit_op *visit, struct kl_err 
 static enum kl_rc put_target(
     struct kl__replay *r, uint32_t old_id, struct kl_table *t, uint32_t id, struct kl_err *err) {
     struct target *x = KL_ARENA_NEW(&r->arena, struct target);
-    if (x == NULL) {
-        return no_memory(err);
-    }
+    KL_TRY_ALLOC(x != NULL, err);
     *x = (struct target){t, id};
     kl_map_put(&r->targets, kl_slice(&old_id, sizeof(old_id)), x);
     return KL_OK;
@@ -346,9 +340,7 @@ static enum kl_rc find_partition(struct kl__replay *r, const struct target *x, c
     }
     const struct kl__partition location = {.engine = r->run->engine, .table = x->table, .scope = *scope};
     struct partition *p = KL_ARENA_NEW(&r->arena, struct partition);
-    if (p == NULL) {
-        return no_memory(err);
-    }
+    KL_TRY_ALLOC(p != NULL, err);
     KL_TRY(kl__watermark(&location, &p->loaded, err));
     p->moved = p->loaded;
     r->run->partitions++;
@@ -436,16 +428,12 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     }
     f.storage_id = kl_arena_dup(&r->due, f.storage_id);
     f.header = f.header.len > 0 ? kl_arena_dup(&r->due, f.header) : KL_S("");
-    if (f.storage_id.ptr == NULL || f.header.ptr == NULL) {
-        return no_memory(err);
-    }
+    KL_TRY_ALLOC(f.storage_id.ptr != NULL && f.header.ptr != NULL, err);
     f.storage_id = kl_slice_str(kl__restore_storage_of(r->run, x->table, scope->user, f.storage_id.ptr));
     KL_TRY(kl__restore_check_file_key(r->run, f.header, err));
     KL_TRY(kl__restore_partition_dir(r->run, x->table, scope, f.storage_id.ptr, &r->due, &dir, err));
     path = kl_arena_printf(&r->due, "%s%s", dir, name);
-    if (path == NULL) {
-        return no_memory(err);
-    }
+    KL_TRY_ALLOC(path != NULL, err);
     KL_TRY(kl__restore_note_header(r->run, f.header, err));
     f.path = kl_slice_str(path);
     struct kl_buf record = {0};

@@ -265,7 +265,7 @@ struct kl__restore_out;
 struct kl__restore_out *kl__restore_out_new(struct kl_engine *e);
 /* Frees the buffer and discards uncommitted operations. Accepts NULL. */
 void kl__restore_out_free(struct kl__restore_out *o);
-/* Copies an operation with a complete key into the shard's buffer. Returns KL_E_NOMEM on failure. */
+/* Copies an operation with a complete key into the shard's buffer. */
 enum kl_rc kl__restore_out_add(struct kl__restore_out *o, uint16_t shard, const struct kl_op *op, struct kl_err *err);
 /* Buffers an operation whose keys are relative to the scope's partition of the table or index `id`. Returns
  * KL_E_CORRUPT if a key is too long or a range is reversed. */

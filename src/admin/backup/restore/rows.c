@@ -136,7 +136,7 @@ enum kl_rc kl__restore_partition_dir(const struct kl__restore_run *run, const st
     kl_cat_release(cat);
     if (rc == KL_OK) {
         *ret = kl_arena_printf(arena, "%.*s", KL_FMT(kl_buf_view(&dir)));
-        rc = *ret != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+        rc = *ret != NULL ? KL_OK : kl_fail_memory(err);
     }
     kl_buf_deinit(&dir);
     return rc;
@@ -166,14 +166,11 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
     KL_TRY(kl__restore_partition_dir(l->run, l->to->table, &l->scope, s.storage_id, &l->arena, &dir, err));
     s.path = kl_arena_printf(&l->arena, "%sbatch-%llu-%016llx-%llu.parquet", dir, (unsigned long long)s.number,
         (unsigned long long)l->run->source.token, (unsigned long long)l->run->files++);
-    if (s.path == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(s.path != NULL, err);
     l->files[l->n_files++] = (struct file){file, s.storage_id, s.path};
     KL_TRY(kl__restore_note_header(l->run, s.header, err));
     kl_segment_encode(&s, &changed);
-    enum kl_rc rc = changed.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
-                                   : add_at(l, KL_CF_SEG, last, kl_buf_view(&changed), err);
+    enum kl_rc rc = changed.failed ? kl_fail_memory(err) : add_at(l, KL_CF_SEG, last, kl_buf_view(&changed), err);
     kl_buf_deinit(&changed);
     return rc;
 }
@@ -202,9 +199,7 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
     KL_TRY(kl__restore_partition_dir(l->run, l->to->table, &l->scope, storage_id, &l->arena, &dir, err));
     const char *path =
         kl_arena_printf(&l->arena, "%sfiles/%016llx-%u", dir, (unsigned long long)l->run->source.token, file);
-    if (path == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(path != NULL, err);
     if (file > l->last_file) {
         /* Queue the content for copying only if its file number is new. A repeated number means that an earlier file
          * shares this content, which is already queued. */
@@ -215,8 +210,8 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
     KL_TRY(kl__restore_note_header(l->run, f.header, err));
     kl_file_column_encode(&f, &changed);
     kl_file_column_key(&key, &l->scope, l->to->table->id, id);
-    enum kl_rc rc = changed.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
-                                   : add_entry(l, KL_CF_IDX, kl_key_view(&key), kl_buf_view(&changed), err);
+    enum kl_rc rc =
+        changed.failed ? kl_fail_memory(err) : add_entry(l, KL_CF_IDX, kl_key_view(&key), kl_buf_view(&changed), err);
     kl_buf_deinit(&changed);
     return rc;
 }

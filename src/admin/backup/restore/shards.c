@@ -279,9 +279,7 @@ static enum kl_rc replace_by_table(struct kl__restore_run *run, struct kl_err *e
     size_t n_related = 0;
     uint64_t n = 0;
     struct kl__in_place request = {.user = run->user, .mark = run->with_activity ? KL__MARK_TABLES : KL__MARK_JOB};
-    if (related == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(related != NULL, err);
     for (size_t i = 0; i < run->n_tables; i++) {
         const struct kl__restore_table *t = &run->tables[i];
         struct kl_slice part = run->with_activity ? t->table->qualified : KL_SLICE_NONE;
@@ -313,9 +311,7 @@ static enum kl_rc replace_by_user(struct kl__restore_run *run, struct kl_err *er
     const struct kl__restore_table **existing =
         KL_ARENA_ARRAY(&run->arena, const struct kl__restore_table *, run->n_tables + 1);
     struct kl__in_place request = {.loaded = existing, .mark = KL__MARK_USER};
-    if (existing == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(existing != NULL, err);
     for (size_t i = 0; i < run->n_tables; i++) {
         if (run->tables[i].in_place && !run->tables[i].is_kept) {
             existing[request.n++] = &run->tables[i];

@@ -150,9 +150,7 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)c->ctx, struct job, run);
     const struct kl_table_as as = {kl_arena_printf(&j->run.arena, "%.*s", KL_FMT(j->into_ns)),
         kl_arena_printf(&j->run.arena, "%.*s", KL_FMT(j->into_name))};
-    if (as.ns == NULL || as.name == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(as.ns != NULL && as.name != NULL, err);
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
     bool renamed = j->into_name.len > 0;
     KL_TRY(kl__restore_add_table(c, &j->run.tables[0], renamed ? &as : NULL, err));

@@ -44,9 +44,7 @@ static enum kl_rc decode_plan(struct work *w, struct kl_slice plan, struct kl_er
     w->consumers = kl_read_lstr(&r);
     while (r.ptr != r.end && !r.failed) {
         struct planned_table *t = KL_ARENA_NEW(&run->arena, struct planned_table);
-        if (t == NULL) {
-            return kl_fail(err, KL_E_NOMEM, "out of memory");
-        }
+        KL_TRY_ALLOC(t != NULL, err);
         kl_map_put(&w->tables, kl_read_lstr(&r), t);
         t->id = kl_read_le32(&r);
         t->target_id = kl_read_le32(&r);

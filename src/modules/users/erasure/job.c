@@ -179,7 +179,7 @@ static enum kl_rc add_outstanding_storage(struct kl__erase *x, const char *id, s
     const char *list =
         kl_arena_printf(&x->arena, "%.*s%s%s", KL_FMT(known), known.len > 0 ? KL__ERASURE_SEPARATOR : "", id);
     x->record.outstanding = kl_slice_str(list != NULL ? list : "");
-    return list != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return list != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 static enum kl_rc count_file(struct kl__erase *x, const struct kl_segment *s, struct kl_err *err) {
@@ -216,9 +216,7 @@ static enum kl_rc each_indexed_table(struct kl__erase *x,
 
 static enum kl_rc count_upload(struct kl__erase *x, const struct kl_file_column_record *f, struct kl_err *err) {
     const char *storage_id = kl_arena_dup(&x->arena, f->storage_id).ptr;
-    if (storage_id == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(storage_id != NULL, err);
     KL_TRY(add_outstanding_storage(x, storage_id, err));
     count_removed(x, 0, 1, f->size);
     digest_line(

@@ -104,7 +104,7 @@ static bool update_counts(struct kl__erase *x, const struct kl__erased_user *u) 
         KL_MAX(x->record.shared_rows, rows); /* a pass may be repeated after its notes are deleted */
     x->record.kept = kl_arena_dup(&x->arena, kl_buf_view(&kept));
     if (x->record.kept.ptr == NULL) {
-        x->rc = kl_fail_memory_limit(&x->err);
+        x->rc = kl_fail_memory(&x->err);
     }
     return true;
 }
@@ -515,9 +515,7 @@ static enum kl_rc begin_attempt(
     struct kl__erasure_queue *queue, struct kl__erase *x, struct kl__job *job, struct kl_err *err) {
     struct kl_engine *e = x->engine;
     const char *copy = kl_arena_dup(&x->arena, kl_slice_str(kl__job_subject(job))).ptr;
-    if (copy == NULL) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(copy != NULL, err);
     KL_TRY(kl__erasure_read(e, copy, &x->arena, &x->record, err));
     if (x->record.state == KL__ERASURE_DONE) {
         x->is_finished = true;

@@ -360,9 +360,7 @@ static enum kl_rc add_found(void *ctx, struct kl_table *t, const struct kl_row_v
     for (size_t i = 0; f->n == 0 && i < x->link->n_cols; i++) {
         struct kl_val value;
         KL_TRY(kl_table_get(t, row, x->link->cols[i], &x->arena, &value));
-        if (!kl_val_dup(&x->arena, &value, &f->key[i])) {
-            return kl_fail_memory_limit(err);
-        }
+        KL_TRY_ALLOC(kl_val_dup(&x->arena, &value, &f->key[i]), err);
     }
     KL_GROW(f->seqs, f->cap, f->n + 1);
     f->seqs[f->n++] = row->head.seq;

@@ -130,9 +130,7 @@ static enum kl_rc select_if_owned(void *ctx, struct kl_table *t, const struct kl
 
     kl_arena_reset(&x->arena);
     struct kl_val *values = KL_ARENA_ARRAY(&x->arena, struct kl_val, t->n_cols + 1);
-    if (values == NULL) {
-        return kl_fail_memory_limit(err);
-    }
+    KL_TRY_ALLOC(values != NULL, err);
     for (unsigned i = 0; i < t->n_cols; i++) {
         KL_TRY(kl_table_get(t, row, i, &x->arena, &values[i]));
     }
@@ -277,9 +275,7 @@ static enum kl_rc write_archive(struct kl__export_run *x, uint64_t *ret_bytes, s
     kl_buf_puts(&x->manifest, "\n]");
     kl_buf_slice(&x->manifest, kl_buf_view(&x->modules.manifest));
     kl_buf_puts(&x->manifest, "}\n");
-    if (x->manifest.failed || x->modules.manifest.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!x->manifest.failed && !x->modules.manifest.failed, err);
     KL_TRY(kl_zip_begin(x->zip, "manifest.json", true, err));
     KL_TRY(kl_zip_write(x->zip, kl_buf_view(&x->manifest), err));
     KL_TRY(kl_zip_end(x->zip, err));

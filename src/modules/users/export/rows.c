@@ -105,7 +105,7 @@ enum kl_rc kl__export_write_line(struct kl__export_run *x, const struct kl_val *
     kl_buf_puts(&x->line, "}\n");
     bool failed = x->line.failed || text.failed;
     kl_buf_deinit(&text);
-    return failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : kl_zip_write(x->zip, kl_buf_view(&x->line), err);
+    return failed ? kl_fail_memory(err) : kl_zip_write(x->zip, kl_buf_view(&x->line), err);
 }
 
 static enum kl_rc next_row(struct kl_source *source, struct kl_val *row, struct kl_err *err) {

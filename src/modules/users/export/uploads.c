@@ -59,9 +59,7 @@ static enum kl_rc add_file(struct kl__export_run *x, const struct kl_file_column
     kl_buf_printf(&name, "files/%s/", table);
     put_file_name(f, &name);
     kl_buf_u8(&name, 0);
-    if (storage_id == NULL || path == NULL || name.failed) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(storage_id != NULL && path != NULL && !name.failed, err);
 
     const struct kl__stored_file file = {storage_id, path, kl_file_column_stored_size(f), f->checksum};
     struct kl__open_storage *o;

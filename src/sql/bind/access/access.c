@@ -189,9 +189,7 @@ static enum kl_rc copy_box_path(const struct kl_chooser *c, const struct box *b,
     size_t n_eq = p->n_eq + p->n_eq_after;
     const struct kl_expr **eq = KL_ARENA_ARRAY(c->in->arena, const struct kl_expr *, n_eq + 1);
     struct kl_access_bound *bounds = KL_ARENA_ARRAY(c->in->arena, struct kl_access_bound, p->n_bounds + 1);
-    if (!eq || !bounds) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(eq && bounds, c->err);
     *to = *p;
     to->eq = memcpy(eq, b->eq, n_eq * sizeof(*eq));
     to->bounds = memcpy(bounds, b->bounds, p->n_bounds * sizeof(*bounds));
@@ -286,9 +284,7 @@ static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) 
     const struct kl_table *t = c->in->table;
     all->keys = KL_ARENA_ARRAY(&c->arena, struct kl_key_cols, t->n_indexes + 1);
     all->list = KL_ARENA_ARRAY(&c->arena, struct candidate, (t->n_indexes + 2) * (c->n_ors + 1));
-    if (!all->keys || !all->list) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(all->keys && all->list, c->err);
     if (t->n_pk > 0) {
         all->keys[all->n_keys++] = (struct kl_key_cols){.cols = t->pk, .n = t->n_pk, .unique = true};
     }
@@ -331,9 +327,7 @@ static enum kl_rc build_candidate_path(
         return copy_box_path(c, &b, ret);
     }
     struct kl_access_path *arms = KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, x->arms->n);
-    if (!arms) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(arms, c->err);
     for (size_t i = 0; i < x->arms->n; i++) {
         fill_arm(c, all, x, i, &b);
         KL_TRY(copy_box_path(c, &b, &arms[i]));
@@ -399,7 +393,7 @@ static enum kl_rc add_alternatives(
     }
     struct kl_access_path *others = n > 1 ? KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, n - 1) : NULL;
     if (!others && n != 1) {
-        return kl_sql__no_memory(c->err);
+        return kl_fail_memory(c->err);
     }
     for (size_t i = 1; i < n; i++) {
         KL_TRY(build_candidate_path(c, all, chosen[i], &others[i - 1]));
@@ -412,9 +406,7 @@ static enum kl_rc add_alternatives(
 static enum kl_rc append_alternative(
     const struct kl_chooser *c, struct kl_access_path *p, const struct kl_access_path *other) {
     struct kl_access_path *others = KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, p->n_alternatives + 1);
-    if (!others) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(others, c->err);
     for (size_t i = 0; i < p->n_alternatives; i++) {
         others[i] = p->alternatives[i];
     }
@@ -485,9 +477,7 @@ static enum kl_rc add_residual_filter(struct kl_chooser *c, struct kl_access_pat
     struct tests tests = {0};
     if (!add_tests(in, in->filter, &tests)) {
         tests = (struct tests){.list = KL_ARENA_ARRAY(&c->arena, struct kl_expr *, tests.n + 1)};
-        if (!tests.list) {
-            return kl_sql__no_memory(c->err);
-        }
+        KL_TRY_ALLOC(tests.list, c->err);
         add_tests(in, in->filter, &tests);
         test = tests.list[0];
         if (tests.n > 1) {
@@ -497,9 +487,7 @@ static enum kl_rc add_residual_filter(struct kl_chooser *c, struct kl_access_pat
     size_t n_slots = tests.n > 0 ? kl_expr_slots_read(test) : 0;
     struct kl_residual_filter *s = KL_ARENA_NEW(in->arena, struct kl_residual_filter);
     int16_t *slots = KL_ARENA_ARRAY(in->arena, int16_t, n_slots + 1);
-    if (!s || !slots) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(s && slots, c->err);
     for (size_t i = 0; i < n_slots; i++) {
         slots[i] = in->slots[i];
     }
@@ -542,9 +530,7 @@ static enum kl_rc try_point(const struct kl_chooser *c, struct kl_access_path *p
         }
     }
     const struct kl_expr **pk = KL_ARENA_ARRAY(c->in->arena, const struct kl_expr *, t->n_pk);
-    if (!pk) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(pk, c->err);
     *p = (struct kl_access_path){.pk = memcpy(pk, found, t->n_pk * sizeof(*pk)),
         .key_only = !c->in->policy_filter && reads_only_key(c, c->in->filter),
         .ordered = true,
@@ -656,9 +642,7 @@ static enum kl_rc try_min_max(struct kl_chooser *c, struct kl_access_path *p) {
         return KL_OK;
     }
     struct kl_access_path *ends = KL_ARENA_ARRAY(in->arena, struct kl_access_path, in->n_aggs);
-    if (!ends) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(ends, c->err);
     KL_TRY(kl_expr_const(&b, kl_val_i64(1), &one, c->err));
     for (size_t i = 0; i < in->n_aggs; i++) {
         struct kl_order_key key = {.expr = in->aggs[i].arg, .descending = in->aggs[i].kind == KL_AGG_MAX};

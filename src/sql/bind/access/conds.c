@@ -120,9 +120,7 @@ static struct kl_cond cond_of(int col, unsigned op, struct kl_expr *const *value
 static enum kl_rc add_with_value(
     struct kl_chooser *c, struct kl_conds *to, struct kl_cond cond, const struct kl_expr *e) {
     cond.values = KL_ARENA_NEW(c->in->arena, const struct kl_expr *);
-    if (!cond.values) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(cond.values, c->err);
     cond.values[0] = e;
     cond.n = 1;
     add_cond(to, cond);
@@ -273,9 +271,7 @@ static enum kl_rc add_list(struct kl_chooser *c, struct kl_conds *to, const stru
     }
     struct kl_cond list = {.op = counted.n == 1 ? KL_OP_EQ : KL_COND_IN,
         .values = KL_ARENA_ARRAY(c->in->arena, const struct kl_expr *, counted.n)};
-    if (!list.values) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(list.values, c->err);
     collect_list(c, e, &list);
     add_cond(to, list);
     return KL_OK;
@@ -328,12 +324,12 @@ static enum kl_rc add_leaf(struct kl_chooser *c, struct kl_conds *to, const stru
 static enum kl_rc new_conds(struct kl_chooser *c, size_t capacity, struct kl_conds *ret) {
     capacity = KL_MIN(capacity + 1, (size_t)KL_CONDS_MAX);
     *ret = (struct kl_conds){.list = KL_ARENA_ARRAY(&c->arena, struct kl_cond, capacity), .is_complete = true};
-    return ret->list ? KL_OK : kl_sql__no_memory(c->err);
+    return ret->list ? KL_OK : kl_fail_memory(c->err);
 }
 
 static enum kl_rc new_arms(struct kl_chooser *c, size_t n, struct kl_arms *ret) {
     *ret = (struct kl_arms){.list = KL_ARENA_ARRAY(&c->arena, struct kl_conds, n), .n = n};
-    return ret->list ? KL_OK : kl_sql__no_memory(c->err);
+    return ret->list ? KL_OK : kl_fail_memory(c->err);
 }
 
 static void add_all(struct kl_conds *to, const struct kl_conds *from) {
@@ -397,9 +393,7 @@ static enum kl_rc arms_of(struct kl_chooser *c, const struct kl_expr *e, struct 
 static enum kl_rc arms_of_or(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret) {
     struct kl_arms *each = KL_ARENA_ARRAY(&c->arena, struct kl_arms, e->n_args);
     size_t n = 0;
-    if (!each) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(each, c->err);
     ret->n = 0;
     for (uint32_t i = 0; i < e->n_args; i++) {
         KL_TRY(arms_of(c, e->args[i], &each[i]));

@@ -90,9 +90,7 @@ static enum kl_rc find_condition(const struct chooser *c, const struct kl_expr *
     }
 
     *ret = KL_ARENA_NEW(c->in->arena, struct kl_gin_condition);
-    if (*ret == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, c->err);
     **ret = found;
     return KL_OK;
 }
@@ -117,9 +115,7 @@ enum kl_rc kl_sql__find_gin_search(
     }
 
     struct kl_gin_search *search = KL_ARENA_NEW(in->arena, struct kl_gin_search);
-    if (search == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(search != NULL, err);
     *search = (struct kl_gin_search){.search.index_id = c.index->id, .condition = condition};
     *ret = &search->search;
     return KL_OK;

@@ -385,9 +385,7 @@ static enum kl_rc try_start(
         return KL_OK;
     }
     struct kl_join_order *order = KL_ARENA_NEW(&p->scratch, struct kl_join_order);
-    if (order == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(order != NULL, p->err);
     enum kl_rc rc = order_from(p, q, r, order);
     if (rc != KL_OK) {
         return rc == KL_E_DECLINED ? KL_OK : rc;
@@ -475,17 +473,13 @@ enum kl_rc kl_sql__order_joins(struct kl_planner *p, const struct kl_query_block
             return kl_planner__decline(p, "this LATERAL");
         }
         struct kl_join_order *empty = KL_ARENA_NEW(&p->scratch, struct kl_join_order);
-        if (empty == NULL) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(empty != NULL, p->err);
         *empty = (struct kl_join_order){.query = *q, .start = KL_REACH_ONE};
         s.best[s.n++] = empty;
     }
     KL_TRY(kl_query__needs(p, q, &needs));
     *ret = (struct kl_join_orders){.list = KL_ARENA_ARRAY(&p->scratch, const struct kl_join_order *, s.n)};
-    if (ret->list == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(ret->list != NULL, p->err);
 
     /* The engine cannot count the rows of catalog relations, so it would choose among their orders blindly. */
     size_t n = kl_planner__reads_only_catalog(p) ? 1 : s.n;

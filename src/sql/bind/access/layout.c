@@ -71,9 +71,7 @@ static enum kl_rc add_variable(struct variables *v, const struct kl_expr *variab
     if (v->n == v->cap) {
         const struct kl_expr **list =
             KL_ARENA_ARRAY(&v->mapping.planner->scratch, const struct kl_expr *, v->cap * 2 + 8);
-        if (list == NULL) {
-            return kl_sql__no_memory(v->mapping.planner->err);
-        }
+        KL_TRY_ALLOC(list != NULL, v->mapping.planner->err);
         v->list = v->n > 0 ? memcpy(list, v->list, v->n * sizeof(*list)) : list;
         v->cap = v->cap * 2 + 8;
     }
@@ -167,9 +165,7 @@ static enum kl_rc choose_outputs(
     struct kl_planner *p, const struct kl_relation *r, const struct variables *v, struct kl_select *sel) {
     const struct kl_expr **output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, v->n + 1);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, v->n + 1);
-    if (output == NULL || cols == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(output != NULL && cols != NULL, p->err);
     for (size_t i = 0; i < v->n; i++) {
         size_t column = kl_variable_column(v->list[i]->index);
         bool is_output = !r->is_join && column < sel->n_output;
@@ -195,9 +191,7 @@ static enum kl_rc choose_outputs(
 static enum kl_rc push_limit(struct layout *l, const struct kl_relation *r, struct kl_select *inner) {
     const struct kl_select *sel = &l->block->select;
     struct kl_order_key *order = KL_ARENA_ARRAY(&l->mapping.planner->scratch, struct kl_order_key, sel->n_order + 1);
-    if (order == NULL) {
-        return kl_sql__no_memory(l->mapping.planner->err);
-    }
+    KL_TRY_ALLOC(order != NULL, l->mapping.planner->err);
     if (sel->limit == NULL || sel->offset != NULL || sel->n_aggs > 0 || sel->stages != NULL ||
         sel->limit->flags & KL_EXPR_VOLATILE || l->block->n_relations > 1 || l->on[0].n > 0 || l->block->left != 0) {
         return KL_OK;
@@ -224,9 +218,7 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     struct kl_step *step = &l->steps[i];
     struct variables outer_params = no_variables(p);
     const struct kl_select **selects = KL_ARENA_ARRAY(p->eb->arena, const struct kl_select *, r->n_more + 1);
-    if (selects == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(selects != NULL, p->err);
     for (size_t k = 0; k <= r->n_more; k++) {
         struct kl_select *sel;
         bool takes_limit =
@@ -250,9 +242,7 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     step->is_distinct = r->is_distinct;
     step->n_outer_params = outer_params.n;
     step->outer_params = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, outer_params.n + 1);
-    if (step->outer_params == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(step->outer_params != NULL, p->err);
     for (size_t k = 0; k < outer_params.n; k++) {
         step->outer_params[k] = outer_params.list[k];
         step->n_carried += kl_variable_is_of(outer_params.list[k]->index, r->provides);
@@ -296,9 +286,7 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
     const struct kl_relation *r = l->block->relations[i];
     struct variables tested = no_variables(p);
     struct kl_query_block **inner = KL_ARENA_ARRAY(&p->scratch, struct kl_query_block *, r->n_more + 1);
-    if (inner == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(inner != NULL, p->err);
     bool has_own_queries = r->query != NULL && r->shared == NULL;
     if (has_own_queries) {
         KL_TRY(push_conditions(l, i, before, inner));
@@ -331,9 +319,7 @@ static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const
     struct kl_planner *p = l->mapping.planner;
     struct kl_expr **list = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, c.n + 1), *all;
     size_t n = 0;
-    if (list == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(list != NULL, p->err);
     for (size_t i = 0; i < 3 * c.n; i++) {
         const struct kl_expr *e = c.list[i % c.n].expr;
         size_t pass = kl_sql_may_write(e) ? 2 : (e->flags & KL_EXPR_QUERY) != 0;
@@ -355,9 +341,7 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     const struct variables *v = &l->delivers[i];
     struct kl_step *step = &l->steps[i];
     int16_t *slots = KL_ARENA_ARRAY(p->eb->arena, int16_t, v->n + 1);
-    if (slots == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(slots != NULL, p->err);
     step->table = r->table;
     step->policy_filter = p->policy_filters[r->number];
     step->shared = r->shared;
@@ -397,9 +381,7 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
         .policy_filter = step->policy_filter,
         .plan = p->top->plan,
         .arena = p->eb->arena};
-    if (path == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(path != NULL, p->err);
     if (step == sel->steps && !step->left) {
         bool is_aggregate = sel->n_aggs > 0 && sel->stages == NULL;
         while (in.n_order < sel->n_order && !kl_expr_reads_results(sel->order[in.n_order].expr) &&
@@ -435,9 +417,7 @@ static enum kl_rc make_select(
     struct kl_select *sel = KL_ARENA_NEW(p->eb->arena, struct kl_select);
     struct kl_step *steps = KL_ARENA_ARRAY(p->eb->arena, struct kl_step, q->n_relations + 1);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(p->eb->arena, struct kl_sink_col, q->select.n_output + 1);
-    if (l == NULL || sel == NULL || steps == NULL || cols == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(l != NULL && sel != NULL && steps != NULL && cols != NULL, p->err);
     *l = (struct layout){.mapping = {.planner = p, .variable = to_slot, .in_plan_arena = true},
         .order = order,
         .block = q,
@@ -537,9 +517,7 @@ static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, 
 
     if (i < orders.n) {
         struct kl_spare_orders *spare = KL_ARENA_NEW(&p->scratch, struct kl_spare_orders);
-        if (spare == NULL) {
-            return kl_sql__no_memory(p->err);
-        }
+        KL_TRY_ALLOC(spare != NULL, p->err);
         orders.n_likely = i;
         *spare = (struct kl_spare_orders){p->spare_orders, orders, last, *outer_params, n_steps};
         p->spare_orders = spare;
@@ -583,9 +561,7 @@ enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_bl
     struct kl_query_block *whole;
     struct kl_relation *r;
     struct kl_laid_out laid_out;
-    if (step == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(step != NULL, p->err);
     KL_TRY(kl_planner__new_query(p, q, &whole));
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
     for (size_t c = 0; c <= q->select.n_output; c++) {

@@ -63,9 +63,7 @@ static enum kl_rc add_search(const struct kl_access_input *in, const struct kl_a
         const struct kl_index *x = find_index(in->table, col, m);
         if (x != NULL) {
             struct kl_nearest_plan *s = KL_ARENA_NEW(in->arena, struct kl_nearest_plan);
-            if (s == NULL) {
-                return kl_sql__no_memory(err);
-            }
+            KL_TRY_ALLOC(s != NULL, err);
             s->nearest = (struct kl_access_nearest){.index_id = x->id,
                 .query = query,
                 .filter = in->filter,

@@ -42,9 +42,7 @@ static struct kl_predicate_range range_of(const struct kl_conds *c, int col) {
 enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_range **ret, size_t *ret_n) {
     struct kl_predicate_range *list = KL_ARENA_ARRAY(c->in->arena, struct kl_predicate_range, c->top.n + 1);
     size_t n = 0;
-    if (!list) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(list, c->err);
     for (const struct kl_cond *x = c->top.list; x < c->top.list + c->top.n; x++) {
         bool is_new = x->col >= 0 && (size_t)x->col < c->in->table->n_cols && !x->only_path;
         for (size_t i = 0; is_new && i < n; i++) {
@@ -117,9 +115,7 @@ enum kl_rc kl_chooser__arm_ranges(const struct kl_chooser *c, const struct kl_pr
     for (const struct kl_arms *one = c->ors; *ret_n == 0 && one < c->ors + c->n_ors; one++) {
         struct kl_predicate_range *arms = KL_ARENA_ARRAY(c->in->arena, struct kl_predicate_range, one->n);
         bool is_restricted = true;
-        if (arms == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
+        KL_TRY_ALLOC(arms != NULL, c->err);
         for (size_t i = 0; is_restricted && i < one->n; i++) {
             arms[i] = choose_for_arm(c->in->table, &one->list[i]);
             is_restricted = arms[i].col >= 0 || arms[i].when != NULL;

@@ -148,9 +148,7 @@ enum kl_rc kl_sql__find_search(
         return KL_OK;
     }
     copy = KL_ARENA_NEW(in->arena, struct kl_access_search);
-    if (!copy) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(copy, err);
     *copy = found;
     *ret = copy;
     return KL_OK;

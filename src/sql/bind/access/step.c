@@ -79,9 +79,7 @@ static enum kl_rc classify_conditions(struct kl_plan *plan, struct kl_step *step
         KL_ARENA_ARRAY(&plan->arena, struct kl_expr *, n), 0};
     struct kl_expr_builder eb = {.arena = &plan->arena};
     struct kl_expr *fixed;
-    if (s.keys == NULL || s.fixed == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(s.keys != NULL && s.fixed != NULL, err);
     classify_condition(&s, step->on);
     fixed = s.fixed[0];
     if (s.n_fixed > 1) {
@@ -128,9 +126,7 @@ enum kl_rc kl_sql__add_step(
     if (plan->steps == NULL) {
         plan->steps = KL_ARENA_ARRAY(&plan->arena, const struct kl_step *, KL_PLAN_STEPS_MAX);
     }
-    if (plan->steps == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(plan->steps != NULL, err);
     if (plan->n_steps == KL_PLAN_STEPS_MAX) {
         return too_many(err);
     }
@@ -164,9 +160,7 @@ static enum kl_rc bind_test(struct kl_expr_builder *b, const struct kl_subquery_
         return kl_fail(err, KL_E_UNSUPPORTED, "could not determine interpretation of row comparison operator %.*s",
             KL_FMT(in->op));
     }
-    if (slots == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(slots != NULL, err);
     q->is_set = in->n_outer_params == 0 && op == (in->kind == KL_QUERY_ANY ? KL_OP_EQ : KL_OP_NE);
     for (size_t i = 0; i < n; i++) {
         kl_expr_cmp_fn *cmp;
@@ -192,9 +186,7 @@ enum kl_rc kl_sql__add_subquery(struct kl_expr_builder *b, struct kl_plan *plan,
     size_t n = in->n_outer_params + in->n_left;
     struct kl_expr_query *q = KL_ARENA_NEW(b->arena, struct kl_expr_query);
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
-    if (q == NULL || args == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(q != NULL && args != NULL, err);
     if (plan->n_queries == KL_PLAN_STEPS_MAX) {
         return too_many(err);
     }

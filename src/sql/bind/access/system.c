@@ -53,9 +53,7 @@ static enum kl_rc use_bounds(const struct kl_chooser *c, int col, bool is_email,
         {KL_OP_ILIKE, KL_BOUND_LIKE, false, true},
     };
     struct kl_access_bound *bounds = KL_ARENA_ARRAY(c->in->arena, struct kl_access_bound, KL_LEN(kinds));
-    if (bounds == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(bounds != NULL, c->err);
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         const struct kl_cond *cond = kl_conds__find(&c->top, col, kinds[i].op);
         if (cond != NULL && (is_email ? kinds[i].for_email : kinds[i].for_id)) {

@@ -34,9 +34,7 @@ static enum kl_rc link_subquery(struct kl_plan *plan, const struct kl_expr *e, s
         return KL_OK;
     }
     struct kl_subquery_link *link = KL_ARENA_NEW(&plan->arena, struct kl_subquery_link);
-    if (link == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(link != NULL, err);
     q->link = link;
     link->col = (int16_t)e->args[q->key->index]->index;
     link->has_lookup = e->n_args == 1 && q->is_narrow;

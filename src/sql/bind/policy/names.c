@@ -77,9 +77,7 @@ enum kl_rc kl_policy__qualify(const struct kl_sql_ctx *ctx, const struct kl_tabl
     char *plain;
     KL_TRY(kl_sql__plain_text(kl_slice_str(*text), arena, &plain, err));
     const char *path = creation_path(ctx, t, arena);
-    if (path == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(path != NULL, err);
 
     __attribute__((cleanup(kl_uses_deinit))) struct kl_uses uses;
     kl_uses__start(&uses, ctx->cat, t->ns);
@@ -90,5 +88,5 @@ enum kl_rc kl_policy__qualify(const struct kl_sql_ctx *ctx, const struct kl_tabl
     kl_auto_buf out = {0};
     put_qualified(ctx->cat, *text, plain, &uses, &out);
     *text = is_complete && !out.failed ? kl_arena_dup(arena, kl_buf_view(&out)).ptr : NULL;
-    return *text != NULL ? KL_OK : kl_sql__no_memory(err);
+    return *text != NULL ? KL_OK : kl_fail_memory(err);
 }

@@ -100,7 +100,7 @@ static enum kl_rc bind_visibility(struct nesting *n, const struct kl_table *from
 
     KL_TRY(kl_sql__work(policies->test->size, err));
     *ret = move_to_slots(policies->test, q, n->eb.arena);
-    return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
+    return *ret != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Binds some policies of a table into the plan, and finishes their subqueries. */
@@ -127,9 +127,7 @@ enum kl_rc kl_sql__bind_policy_filter(const struct kl_sql_ctx *ctx, struct kl_pl
     }
     struct kl_policy_filter *filter = KL_ARENA_NEW(&plan->arena, struct kl_policy_filter);
     int16_t *cols = KL_ARENA_ARRAY(&plan->arena, int16_t, t->n_cols);
-    if (filter == NULL || cols == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(filter != NULL && cols != NULL, err);
 
     struct nesting n = {.graph.ctx = ctx, .plan = plan, .eb = {.arena = &plan->arena, .in_policy = true}};
     struct kl_policy_conditions conditions;

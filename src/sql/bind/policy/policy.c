@@ -62,9 +62,7 @@ enum kl_rc kl_policy__bind_conditions(const struct kl_sql_ctx *ctx, struct kl_pl
     unsigned attempts;
     *ret = (struct kl_policy_conditions){
         .parts = KL_ARENA_ARRAY(&plan->arena, struct kl_policy_filter_part, t->n_policies + 1)};
-    if (ret->parts == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(ret->parts != NULL, err);
     KL_TRY(kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err));
     if (t->type == KL_TABLE_USER || is_public_read(t, which.use.command)) {
         const char *name = t->type == KL_TABLE_USER ? "OWN PARTITION" : "ACCESS LEVEL PUBLIC";

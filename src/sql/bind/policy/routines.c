@@ -182,9 +182,7 @@ enum kl_rc kl_policy__interpret_call(struct kl_binder *b, struct kl_call *call, 
 
     struct policy_call *bound = KL_ARENA_NEW(c->arena, struct policy_call);
     const char *search_path = kl_arena_dup(c->arena, call->session.ns).ptr;
-    if (bound == NULL || search_path == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(bound != NULL && search_path != NULL, c->err);
     KL_TRY(kl_call__interpret(call, b, ret));
     struct kl_expr *e = *ret;
     *bound = (struct policy_call){*(const struct kl_routine_call *)e->func, search_path, call->session.in_definer};

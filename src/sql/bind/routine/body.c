@@ -7,10 +7,7 @@
 enum kl_rc kl_compiler__begin(struct kl_compiler *c) {
     c->routine = KL_ARENA_NEW(c->arena, struct kl_routine);
     c->end = KL_ARENA_NEW(c->arena, struct kl_instruction);
-    if (c->routine == NULL || c->end == NULL) {
-        kl_sql__no_memory(c->err);
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(c->routine != NULL && c->end != NULL, c->err);
     c->routine->time = kl_session_time(c->ctx->session);
     c->routine->first = c->end;
     c->routine->is_trigger = c->is_trigger;
@@ -54,9 +51,7 @@ static enum kl_rc declare_outputs(struct kl_compiler *c, struct kl_fields *field
             continue;
         }
         const char *name = p->name[0] != '\0' ? p->name : kl_arena_printf(c->arena, "column%zu", n + 1);
-        if (outputs == NULL || name == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
+        KL_TRY_ALLOC(outputs != NULL && name != NULL, c->err);
 
         struct kl_variable variable;
         KL_TRY(kl_compiler__signature_type(c, p->name, p->type, &variable));

@@ -50,7 +50,7 @@ static void restrict_set_config(void *ctx, ProtobufCMessage *m) {
         calls->copy = (char *)kl_arena_dup(c->arena, kl_slice_str(calls->sql)).ptr;
     }
     if (calls->copy == NULL) {
-        calls->rc = kl_sql__no_memory(c->err);
+        calls->rc = kl_fail_memory(c->err);
         return;
     }
     static const char restricted[sizeof("set_config")] = KL_ROUTINE_SET_CONFIG;
@@ -68,7 +68,7 @@ static enum kl_rc prepare_notify(struct kl_compiler *c, struct kl_instruction *i
     in->sql = sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;
     in->discards_rows = true;
     kl_buf_deinit(&sql);
-    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+    return in->sql != NULL ? KL_OK : kl_fail_memory(c->err);
 }
 
 /* Replaces SET or RESET of search_path with a call of set_config(). */
@@ -99,7 +99,7 @@ static enum kl_rc prepare_path(struct kl_compiler *c, struct kl_instruction *in,
     kl_buf_puts(&sql, s->is_local ? ",true)" : ",false)");
     in->sql = path.failed || sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;
     in->discards_rows = true;
-    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+    return in->sql != NULL ? KL_OK : kl_fail_memory(c->err);
 }
 
 static bool is_local_constant(const PgQuery__VariableSetStmt *s) {
@@ -135,9 +135,7 @@ static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, 
         const struct kl_slice text = kl_pg__slice(is_number ? value->fval->fval : kl_pg__text_const(s->args[0]));
         in->text = kl_arena_printf(c->arena, "%.*s", KL_FMT(text));
     }
-    if (in->text == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(in->text != NULL, c->err);
     in->sets_timeout = !is_own && !kl_setting_is_tuning(kl_pg__slice(s->name));
 
     kl_auto_buf sql = {0};
@@ -149,7 +147,7 @@ static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, 
 
     in->sql = sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;
     in->discards_rows = true;
-    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+    return in->sql != NULL ? KL_OK : kl_fail_memory(c->err);
 }
 
 static enum kl_rc reject_write(struct kl_compiler *c) {
@@ -276,7 +274,7 @@ enum kl_rc kl_sql__parameter_cast(struct kl_type type, struct kl_arena *arena, c
     }
     kl_buf_puts(&name, type.id == KL_T_ARRAY ? "[]" : "");
     *ret = name.failed ? NULL : kl_arena_dup(arena, kl_buf_view(&name)).ptr;
-    return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
+    return *ret != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 struct kl_params kl_routine_parameters(const struct kl_frame *f) {
@@ -319,7 +317,7 @@ static enum kl_rc cast_parameters(struct kl_frame *f, struct kl_slice *sql, stru
     }
     kl_buf_slice(&out, kl_slice(copied, (size_t)(lexer.end - copied)));
     *sql = out.failed ? KL_SLICE_NONE : kl_arena_dup(f->arena, kl_buf_view(&out));
-    return sql->ptr != NULL ? KL_OK : kl_sql__no_memory(err);
+    return sql->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_routine_statement(
@@ -354,7 +352,7 @@ static enum kl_rc check_names(struct kl_frame *f, kl_routine_probe *probe, void 
             kl_err_hint(err, "It could refer to either a PL/pgSQL variable or a table column.");
             return KL_E_EXEC;
         }
-        if (rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED || rc == KL_E_COSTLY ||
+        if (kl_rc_lacks_memory(rc) || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED || rc == KL_E_COSTLY ||
             rc == KL_E_NEEDS_POOL) {
             return rc;
         }

@@ -21,7 +21,7 @@ static const char *type_text(const PgQuery__TypeName *type, struct kl_arena *are
 
 static enum kl_rc copy_text(const char *text, struct kl_arena *arena, const char **ret, struct kl_err *err) {
     *ret = kl_arena_dup(arena, kl_pg__slice(text)).ptr;
-    return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
+    return *ret != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Appends a SET clause to h->settings as name=value, unless it has no value. */
@@ -51,7 +51,7 @@ static enum kl_rc add_setting(
     const char *copy = text.failed ? NULL : kl_arena_dup(arena, kl_buf_view(&text)).ptr;
     kl_buf_deinit(&text);
     h->settings[h->n_settings++] = copy;
-    return copy != NULL ? KL_OK : kl_sql__no_memory(err);
+    return copy != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Appends a parameter to h->parameters. */
@@ -65,7 +65,7 @@ static enum kl_rc add_parameter(
         [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_DEFAULT] = 'i'};
     struct kl_function_parameter *added = &h->parameters[h->n_parameters++];
     *added = (struct kl_function_parameter){.type = type_text(p->arg_type, arena), .mode = modes[p->mode]};
-    return added->type != NULL ? copy_text(p->name, arena, &added->name, err) : kl_sql__no_memory(err);
+    return added->type != NULL ? copy_text(p->name, arena, &added->name, err) : kl_fail_memory(err);
 }
 
 /* Sets h->search_path, in the form of search_path.h. */
@@ -76,7 +76,7 @@ static enum kl_rc read_search_path(
         kl_sql_add_path_name(kl_pg__slice(kl_pg__text_const(set->args[i])), &path);
     }
     h->search_path = kl_sql_finish_path(&path, arena);
-    return h->search_path != NULL ? KL_OK : kl_sql__no_memory(err);
+    return h->search_path != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 /* Reads one option of CREATE FUNCTION. COST, ROWS, PARALLEL and LEAKPROOF only advise PostgreSQL's planner. */
@@ -121,9 +121,7 @@ static enum kl_rc read_header(
     }
     h->parameters = KL_ARENA_ARRAY(arena, struct kl_function_parameter, s->n_parameters + 1);
     h->settings = KL_ARENA_ARRAY(arena, const char *, s->n_options + 1);
-    if (h->parameters == NULL || h->settings == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(h->parameters != NULL && h->settings != NULL, err);
 
     bool has_early_output = false;
     for (size_t i = 0; i < s->n_parameters; i++) {
@@ -146,9 +144,7 @@ static enum kl_rc read_header(
         has_early_output |= i != h->n_arguments;
         const char *type = h->parameters[i].type;
         h->signature = kl_arena_printf(arena, "%s%s%s", h->signature, h->n_arguments > 0 ? ", " : "", type);
-        if (h->signature == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(h->signature != NULL, err);
         h->types[h->n_arguments] = type;
         h->names[h->n_arguments++] = h->parameters[i].name;
     }
@@ -159,9 +155,7 @@ static enum kl_rc read_header(
         h->has_returns_clause = true;
         h->returns_set = s->return_type->setof;
         h->result = type_text(s->return_type, arena);
-        if (h->result == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(h->result != NULL, err);
     }
     if (has_early_output && h->body != NULL && kl_slice_eq_str(kl_pg__slice(h->language), "plpgsql") &&
         kl_sql_count_params(kl_slice_str(h->body)) > 0) {
@@ -205,9 +199,7 @@ enum kl_rc kl_sql_function_header(
     const char *text = kl_arena_printf(arena, "CREATE FUNCTION f %s", definition);
     PgQuery__ParseResult *tree;
     *ret = (struct kl_function_header){.signature = "", .result = "void", .volatility = 'v'};
-    if (text == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(text != NULL, err);
     KL_TRY(kl_pg__parse(text, false, &tree, err));
     enum kl_rc rc = read_header(tree->stmts[0]->stmt->create_function_stmt, arena, ret, err);
     pg_query__parse_result__free_unpacked(tree, NULL);

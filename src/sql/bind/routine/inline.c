@@ -13,9 +13,7 @@
 
 enum kl_rc kl_call__enter(struct kl_call *call, const char *sql) {
     struct kl_err *err = call->compiler.err;
-    if (sql == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(sql != NULL, err);
     if (call->ctx.inline_depth == KL_CALL_DEPTH_MAX) {
         return kl_fail(
             err, KL_E_COSTLY, "nested function calls and recursion are limited to %d levels", KL_CALL_DEPTH_MAX);
@@ -48,9 +46,7 @@ enum kl_rc kl_call__inherit_clauses(
     for (const struct kl_clauses *c = session->clauses; c != NULL && c->is_inlined && (c->in_policy || !in_policy);
          c = c->outer) {
         const char **items = KL_ARENA_ARRAY(arena, const char *, c->n + clauses->n);
-        if (items == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(items != NULL, err);
         for (size_t i = 0; i < c->n + clauses->n; i++) {
             items[i] = i < c->n ? c->items[i] : clauses->items[i - c->n];
         }
@@ -117,14 +113,10 @@ enum kl_rc kl_call__variables(struct kl_call *call, struct kl_binder *b, struct 
     struct kl_expr *e;
     *ret = (struct kl_scope_item){
         .name = c->name, .columns = KL_ARENA_ARRAY(c->arena, struct kl_scope_column, 2 * h->n_parameters + 1)};
-    if (ret->columns == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(ret->columns != NULL, c->err);
     for (size_t i = 0; i < h->n_arguments; i++) {
         const char *number = kl_arena_printf(c->arena, "$%zu", i + 1);
-        if (number == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
+        KL_TRY_ALLOC(number != NULL, c->err);
         add_name(ret, number, call->args[i]);
         add_name(ret, h->names[i], call->args[i]);
     }
@@ -148,9 +140,7 @@ static enum kl_rc add_fields(struct kl_select_scope *s, const struct kl_scope_co
     struct kl_scope_item item = {.name = argument->result_col.name.ptr,
         .columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, fields->n + 1),
         .marker = argument->expr};
-    if (item.columns == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(item.columns != NULL, p->err);
     for (size_t i = 0; i < fields->n; i++) {
         struct kl_expr *field;
         KL_TRY(kl_expr_field(p->eb, argument->expr, i, &field, p->err));
@@ -166,9 +156,7 @@ static enum kl_rc add_fields(struct kl_select_scope *s, const struct kl_scope_co
 enum kl_rc kl_call__open_scope(struct kl_call *call, struct kl_select_scope *caller, struct kl_select_scope **ret) {
     struct kl_planner *p = caller->planner;
     struct kl_select_scope *s = *ret = KL_ARENA_NEW(&p->scratch, struct kl_select_scope);
-    if (s == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
+    KL_TRY_ALLOC(s != NULL, p->err);
     KL_ASSERT(!call->header.is_security_definer);
     *s = (struct kl_select_scope){.binder = caller->binder,
         .planner = p,

@@ -54,9 +54,7 @@ enum kl_rc kl_pl__name(struct kl_pl *p, const char **ret) {
         return kl_pl__syntax_error(p);
     }
     *ret = kl_sql__spelled_name(&p->token, p->c->arena).ptr;
-    if (*ret == NULL) {
-        return kl_sql__no_memory(p->c->err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, p->c->err);
     if (**ret == '\0') { /* hidden variables have the empty name */
         return kl_pl__syntax_error(p);
     }
@@ -82,7 +80,7 @@ enum kl_rc kl_pl__text(struct kl_pl *p, const char *ends, const char **ret) {
         return kl_pl__syntax_error(p);
     }
     *ret = kl_arena_dup(p->c->arena, kl_slice(from, (size_t)(p->consumed - from))).ptr;
-    return *ret != NULL ? KL_OK : kl_sql__no_memory(p->c->err);
+    return *ret != NULL ? KL_OK : kl_fail_memory(p->c->err);
 }
 
 enum kl_rc kl_pl__expression(
@@ -103,9 +101,7 @@ enum kl_rc kl_pl__select(struct kl_pl *p, struct kl_instruction *in, struct kl_b
 enum kl_rc kl_pl__targets(struct kl_pl *p, struct kl_pl_target **ret) {
     do {
         struct kl_pl_target *t = *ret = KL_ARENA_NEW(p->c->arena, struct kl_pl_target);
-        if (t == NULL) {
-            return kl_sql__no_memory(p->c->err);
-        }
+        KL_TRY_ALLOC(t != NULL, p->c->err);
         if (p->token.kind == KL_TOK_PARAM) {
             return kl_pl__reject(p, "assignment to a numbered parameter");
         }
@@ -155,9 +151,7 @@ static enum kl_rc expand_trigger_row(struct kl_compiler *c, const struct kl_pl_t
     struct kl_pl_target *first = NULL;
     for (size_t i = c->table != NULL ? c->table->n_cols : 0; i-- > 0;) {
         struct kl_pl_target *field = KL_ARENA_NEW(c->arena, struct kl_pl_target);
-        if (field == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
+        KL_TRY_ALLOC(field != NULL, c->err);
         *field = (struct kl_pl_target){.next = first, .qualifier = record, .name = c->table->cols[i].name};
         first = field;
     }
@@ -175,9 +169,7 @@ enum kl_rc kl_pl__set_targets(struct kl_pl *p, struct kl_instruction *in, const 
         n++;
     }
     in->targets = KL_ARENA_ARRAY(c->arena, size_t, n + 1);
-    if (in->targets == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(in->targets != NULL, c->err);
 
     for (const struct kl_pl_target *t = list; t != NULL; t = t->next) {
         size_t variable;

@@ -83,9 +83,7 @@ static enum kl_rc compile_operand_branches(struct kl_pl *p, struct kl_instructio
         match->variable = select->variable;
         match->jump = c->end;
         match->text = kl_arena_printf(c->arena, "%u.", n);
-        if (match->text == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
+        KL_TRY_ALLOC(match->text != NULL, c->err);
         do {
             KL_TRY(kl_pl__text(p, ", then", &text));
             kl_buf_printf(&sql, " WHEN (%s) THEN '%s'", text, match->text);
@@ -282,9 +280,7 @@ static enum kl_rc compile_handler(struct kl_pl *p, struct kl_instruction **exits
         bool is_class = code[0] != '\0' && strcmp(code + 2, "000") == 0;
         matches->variable = c->caught->variable;
         matches->text = is_class ? kl_arena_dup(c->arena, kl_slice(code, 2)).ptr : code;
-        if (matches->text == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
+        KL_TRY_ALLOC(matches->text != NULL, c->err);
     }
     KL_TRY(kl_compiler__emit(c, KL_DO_JUMP, &skip));
     resolve_pending(c, matches);
@@ -296,9 +292,7 @@ static enum kl_rc compile_protected(struct kl_pl *p) {
     struct kl_compiler *c = p->c;
     const struct kl_instruction *outer_caught = c->caught;
     struct kl_instruction *entry = KL_ARENA_NEW(c->arena, struct kl_instruction), *in, *exits = NULL;
-    if (entry == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(entry != NULL, c->err);
     *entry = (struct kl_instruction){.op = KL_DO_CATCH, .handler = c->handler};
     KL_TRY(kl_compiler__emit(c, KL_DO_TRY, &in));
     c->handler = entry;

@@ -181,5 +181,5 @@ enum kl_rc kl_sql__function_query(
     if (!matches || r.token.kind != KL_TOK_END || strcmp(h->result, "void") == 0) {
         return KL_OK;
     }
-    return out.failed ? kl_sql__no_memory(err) : kl_sql__plain_text(kl_buf_view(&out), arena, &ret->sql, err);
+    return out.failed ? kl_fail_memory(err) : kl_sql__plain_text(kl_buf_view(&out), arena, &ret->sql, err);
 }

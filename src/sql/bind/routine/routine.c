@@ -49,9 +49,7 @@ static enum kl_rc add_definer_path(struct kl_compiler *c, struct kl_function_hea
     const char **items = KL_ARENA_ARRAY(c->arena, const char *, clauses->n + 1);
     const char *item = kl_arena_printf(c->arena, "search_path=%s", strcmp(c->ns, "default") == 0 ? "public" : c->ns);
     header->search_path = kl_arena_dup(c->arena, kl_slice_str(c->ns)).ptr;
-    if (items == NULL || item == NULL || header->search_path == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(items != NULL && item != NULL && header->search_path != NULL, c->err);
     for (size_t i = 0; i < clauses->n; i++) {
         items[i] = clauses->items[i];
     }
@@ -306,9 +304,7 @@ static enum kl_rc place_arguments(
 static enum kl_rc bind_arguments(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *node,
     struct kl_expr ***ret, struct kl_err *err) {
     *ret = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, node->n_args + 1);
-    if (*ret == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(*ret != NULL, err);
     for (size_t i = 0; i < node->n_args; i++) {
         const PgQuery__Node *n = node->args[i];
         bool is_named = n->node_case == PG_QUERY__NODE__NODE_NAMED_ARG_EXPR;
@@ -362,7 +358,7 @@ static enum kl_rc inherited_path(const struct kl_binder *b, const char **ret, st
     if (!kl_slice_eq_str(first, *ret)) {
         *ret = kl_arena_printf(b->eb.arena, "%.*s,%s", KL_FMT(first), *ret);
     }
-    return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
+    return *ret != NULL ? KL_OK : kl_fail_memory(err);
 }
 
 enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__bind_fn *bind_expr,
@@ -462,9 +458,7 @@ enum kl_rc kl_call__interpret(struct kl_call *call, struct kl_binder *b, struct 
     const struct kl_compiler *c = &call->compiler;
     struct kl_routine_call *bound = KL_ARENA_NEW(c->arena, struct kl_routine_call);
     const char *label = kl_arena_printf(c->arena, "%s.%s", call->ns, c->name);
-    if (bound == NULL || label == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(bound != NULL && label != NULL, c->err);
     *bound = (struct kl_routine_call){.func = {.name = label, .flags = c->uses & KL_USES_CLOCK ? KL_FUNC_STABLE : 0},
         .routine = c->routine,
         .function = call->function,
@@ -595,9 +589,7 @@ enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_
     struct kl_select *select = KL_ARENA_NEW(b->eb.arena, struct kl_select);
     struct kl_sink_col *column = KL_ARENA_NEW(b->eb.arena, struct kl_sink_col);
     struct kl_expr **output = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, 1);
-    if (select == NULL || column == NULL || output == NULL) {
-        return kl_sql__no_memory(err);
-    }
+    KL_TRY_ALLOC(select != NULL && column != NULL && output != NULL, err);
     KL_TRY(bind_call(b, bind_expr, call, CALL_SCALAR, output, err));
     if (*output == NULL) {
         return kl_sql__unavailable(err, "this function call");

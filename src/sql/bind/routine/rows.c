@@ -49,9 +49,7 @@ const char *kl_sql__output_argument(const struct kl_binder *b, const PgQuery__No
 
 static enum kl_rc add_column(struct kl_call *call, const char *name, const char *type) {
     struct kl_variable variable;
-    if (name == NULL) {
-        return kl_sql__no_memory(call->compiler.err);
-    }
+    KL_TRY_ALLOC(name != NULL, call->compiler.err);
     kl_uses__pause();
     enum kl_rc rc = kl_compiler__typed(&call->compiler, name, type, &variable);
     kl_uses__resume();
@@ -70,9 +68,7 @@ enum kl_rc kl_call__describe(struct kl_call *call) {
     call->is_scalar = t == NULL && h->n_outputs <= 1;
     size_t n = t != NULL ? t->n_cols : KL_MAX(h->n_outputs, (size_t)1);
     call->columns = KL_ARENA_ARRAY(c->arena, struct kl_sink_col, n + 1); /* one more for WITH ORDINALITY */
-    if (call->columns == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(call->columns != NULL, c->err);
 
     for (size_t i = 0; t != NULL && i < t->n_cols; i++) {
         call->columns[call->n_columns++] =
@@ -127,9 +123,7 @@ static enum kl_rc convert_outputs(struct kl_call *call, struct kl_select_scope *
 
     /* The outputs are copied, because DISTINCT may share their array. */
     struct kl_expr **output = KL_ARENA_ARRAY(c->arena, struct kl_expr *, sel->n_output + 1);
-    if (output == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(output != NULL, c->err);
     for (size_t i = 0; i < sel->n_output; i++) {
         struct kl_sink_col *column = &call->columns[i];
         output[i] = (struct kl_expr *)sel->output[i];

@@ -15,7 +15,7 @@ static enum kl_rc assign_trigger_row(struct kl_pl *p, struct kl_instruction *in,
     const char *name = strcmp(target->name, "new") == 0 ? "NEW" : "OLD";
     const char *type = kl_arena_printf(c->arena, "\"%s\".\"%s\"", c->table->ns, c->table->name);
     struct kl_variable row;
-    KL_TRY(type != NULL ? kl_compiler__typed(c, name, type, &row) : kl_sql__no_memory(c->err));
+    KL_TRY(type != NULL ? kl_compiler__typed(c, name, type, &row) : kl_fail_memory(c->err));
     row.column.nullable = false; /* the fields cannot represent a row that is NULL itself */
     KL_TRY(kl_compiler__declare(c, row, &in->variable));
 
@@ -106,9 +106,7 @@ static enum kl_rc add_output(struct kl_compiler *c, const PgQuery__Node *argumen
     const char *first = kl_arena_printf(c->arena, "%s", kl_pg__string(ref->fields[0]));
     const char *last = kl_arena_printf(c->arena, "%s", kl_pg__string(ref->fields[ref->n_fields - 1]));
     struct kl_pl_target *target = KL_ARENA_NEW(c->arena, struct kl_pl_target);
-    if (first == NULL || last == NULL || target == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(first != NULL && last != NULL && target != NULL, c->err);
     *target = (struct kl_pl_target){.qualifier = ref->n_fields == 2 ? first : NULL, .name = last};
     **end = target;
     *end = &target->next;
@@ -347,7 +345,7 @@ static enum kl_rc read_string(struct kl_pl *p, const char **ret) {
     }
     *ret = kl_arena_printf(p->c->arena, "%.*s", KL_FMT(text));
     kl_pl__advance(p);
-    return *ret != NULL ? KL_OK : kl_sql__no_memory(p->c->err);
+    return *ret != NULL ? KL_OK : kl_fail_memory(p->c->err);
 }
 
 /* Returns true if PostgreSQL has a condition of this name. */
@@ -397,7 +395,7 @@ static enum kl_rc read_format(struct kl_pl *p, const char **ret, struct kl_buf *
         return kl_fail(
             p->c->err, KL_E_INVALID_SQL, "too %s parameters specified for RAISE", missing > 0 ? "few" : "many");
     }
-    return out->failed ? kl_sql__no_memory(p->c->err) : KL_OK;
+    return out->failed ? kl_fail_memory(p->c->err) : KL_OK;
 }
 
 /* Consumes the options after USING, and stores their expressions. */

@@ -15,23 +15,19 @@
 enum kl_rc kl_compiler__emit(struct kl_compiler *c, enum kl_instruction_op op, struct kl_instruction **ret) {
     struct kl_instruction *next = KL_ARENA_NEW(c->arena, struct kl_instruction);
     *ret = c->end;
-    if (next == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(next != NULL, c->err);
     **ret = (struct kl_instruction){.op = op, .next = next, .handler = c->handler};
     c->end = next;
     return kl_sql__work(KL_SQL_NODE_STEPS, c->err);
 }
 
 enum kl_rc kl_compiler__defer(struct kl_compiler *c, struct kl_instruction *in, enum kl_rc rc) {
-    if (rc == KL_OK || rc == KL_E_TOO_LARGE || (c->runs_statements && !c->is_trigger && rc != KL_E_EXEC)) {
+    if (rc == KL_OK || kl_rc_lacks_memory(rc) || (c->runs_statements && !c->is_trigger && rc != KL_E_EXEC)) {
         return rc;
     }
     KL_TRY(kl_sql__work(0, c->err));
     struct kl_err *copy = KL_ARENA_NEW(c->arena, struct kl_err);
-    if (copy == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(copy != NULL, c->err);
     *copy = *c->err;
     copy->rc = rc;
     copy->position = 0;
@@ -54,9 +50,7 @@ enum kl_rc kl_compiler__declare(struct kl_compiler *c, struct kl_variable variab
     if (routine->n_variables == c->capacity) {
         c->capacity = c->capacity * 2 + 8;
         struct kl_variable *grown = KL_ARENA_ARRAY(c->arena, struct kl_variable, c->capacity);
-        if (grown == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
+        KL_TRY_ALLOC(grown != NULL, c->err);
         for (size_t i = 0; i < routine->n_variables; i++) {
             grown[i] = routine->variables[i];
         }
@@ -67,9 +61,7 @@ enum kl_rc kl_compiler__declare(struct kl_compiler *c, struct kl_variable variab
         return KL_OK;
     }
     struct kl_visible_variable *visible = KL_ARENA_NEW(c->arena, struct kl_visible_variable);
-    if (visible == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(visible != NULL, c->err);
     *visible = (struct kl_visible_variable){.next = c->visible, .variable = *ret};
     c->visible = visible;
     return KL_OK;
@@ -136,9 +128,7 @@ enum kl_rc kl_compiler__typed(struct kl_compiler *c, const char *name, const cha
     const char *text = kl_arena_printf(c->arena, "SELECT CAST(NULL AS %s\n)", type);
     PgQuery__ParseResult *tree;
     *ret = (struct kl_variable){.column = {.name = name, .nullable = true}, .cast = type};
-    if (text == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(text != NULL, c->err);
     KL_TRY(kl_pg__parse(text, false, &tree, c->err));
     const PgQuery__Node *select = tree->stmts[0]->stmt;
     const PgQuery__Node *n =
@@ -159,7 +149,7 @@ enum kl_rc kl_compiler__signature_type(
     if (t != NULL) {
         type = kl_arena_printf(c->arena, "\"%s\".\"%s\"%s", t->ns, t->name, strstr(type, "[]") != NULL ? "[]" : "");
     }
-    KL_TRY(type != NULL ? kl_compiler__typed(c, name, type, ret) : kl_sql__no_memory(c->err));
+    KL_TRY(type != NULL ? kl_compiler__typed(c, name, type, ret) : kl_fail_memory(c->err));
     if (c->ns != NULL && t == NULL && kl_type_has_records(ret->column.type)) {
         return kl_sql__unavailable(c->err, "an unqualified row type from another namespace");
     }
@@ -246,7 +236,7 @@ enum kl_rc kl_compiler__field(struct kl_compiler *c, size_t record, const char *
     }
     field.is_constant = all[record].is_constant;
     field.column.name = kl_arena_dup(c->arena, kl_slice_str(name)).ptr;
-    return field.column.name != NULL ? kl_compiler__declare(c, field, ret) : kl_sql__no_memory(c->err);
+    return field.column.name != NULL ? kl_compiler__declare(c, field, ret) : kl_fail_memory(c->err);
 }
 
 /* ---- SQL ---- */
@@ -545,9 +535,7 @@ static enum kl_rc replace_variables(
             kl_buf_printf(out, " AS %.*s", KL_FMT(token.text));
         }
         struct kl_variable_use *use = KL_ARENA_NEW(c->arena, struct kl_variable_use);
-        if (use == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
+        KL_TRY_ALLOC(use != NULL, c->err);
         *use = (struct kl_variable_use){
             in->uses, from, out->len, kl_slice(copied, (size_t)(token.text.ptr - copied) + token.text.len)};
         if (names_record || (ref->n_fields == 1 && form == ROW_RECORD) ||
@@ -558,7 +546,7 @@ static enum kl_rc replace_variables(
     }
     kl_buf_puts(out, copied);
     in->sql = out->failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(out)).ptr;
-    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+    return in->sql != NULL ? KL_OK : kl_fail_memory(c->err);
 }
 
 static void note_subquery(void *ctx, ProtobufCMessage *m) { *(bool *)ctx = m != NULL; }
@@ -610,7 +598,7 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
     if (rc == KL_OK && must_stop_at_first_row(in, tree)) {
         in->sql = kl_arena_printf(c->arena, "%s\nLIMIT 1", in->sql);
     }
-    return in->sql != NULL ? rc : kl_sql__no_memory(c->err);
+    return in->sql != NULL ? rc : kl_fail_memory(c->err);
 }
 
 /* Binds the select list of an instruction, with the routine's variables as parameters. */
@@ -629,9 +617,7 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
         .n_types = (unsigned)n};
     in->n_exprs = select->n_target_list;
     in->exprs = KL_ARENA_ARRAY(c->arena, struct kl_expr *, in->n_exprs + 1);
-    if (in->exprs == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(in->exprs != NULL, c->err);
     for (size_t i = 0; i < in->n_exprs; i++) {
         KL_TRY(c->bind_expr(&b, select->target_list[i]->res_target->val, &in->exprs[i], c->err));
     }
@@ -697,9 +683,7 @@ static enum kl_rc check_policy_tables(struct kl_compiler *c, PgQuery__ParseResul
 enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, const char *prefix, const char *text) {
     PgQuery__ParseResult *tree;
     in->sql = text != NULL ? kl_arena_printf(c->arena, "%s%s", prefix, text) : NULL;
-    if (in->sql == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(in->sql != NULL, c->err);
     KL_TRY(kl_compiler__transition_tables(c, in));
     KL_TRY(kl_pg__parse_collecting(in->sql, false, c->ctx->role_uses, &tree, c->err));
     enum kl_rc rc = c->in_policy || c->is_policy_set ? check_policy_tables(c, tree) : KL_OK;

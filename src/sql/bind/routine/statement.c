@@ -233,9 +233,7 @@ static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
             .is_trigger = true};
         struct kl_compiler when = body;
         struct kl_bound_trigger *bound = KL_ARENA_NEW(arena, struct kl_bound_trigger);
-        if (bound == NULL) {
-            return kl_sql__no_memory(err);
-        }
+        KL_TRY_ALLOC(bound != NULL, err);
         if (trigger->when[0] != '\0') {
             KL_TRY(compile_when(&when, trigger));
         }

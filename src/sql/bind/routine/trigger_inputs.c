@@ -29,9 +29,7 @@ static enum kl_rc declare_arguments(struct kl_compiler *c) {
 static enum kl_rc declare_rows(struct kl_compiler *c, const char *name, size_t *ret) {
     const char *type = kl_arena_printf(c->arena, "\"%s\".\"%s\"[]", c->table->ns, c->table->name);
     struct kl_variable variable;
-    if (type == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
+    KL_TRY_ALLOC(type != NULL, c->err);
     KL_TRY(kl_compiler__typed(c, name, type, &variable));
     return kl_compiler__declare(c, variable, ret);
 }
@@ -130,7 +128,7 @@ enum kl_rc kl_compiler__transition_tables(struct kl_compiler *c, struct kl_instr
     enum kl_rc rc = replace_tables(&references, in->sql, &out, c->err);
     if (rc == KL_OK) {
         in->sql = out.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&out)).ptr;
-        rc = in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+        rc = in->sql != NULL ? KL_OK : kl_fail_memory(c->err);
     }
     kl_buf_deinit(&out);
     pg_query__parse_result__free_unpacked(tree, NULL);

@@ -63,7 +63,7 @@ static enum kl_rc read_group(struct group *g, size_t limit, int64_t end_s, struc
     }
     if (cursor->failed) {
         kl_buf_clear(cursor);
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
+        return kl_fail_memory(err);
     }
     kl__due_bound(g->shard, g->lane, end_s, &end);
     struct kl_iter *it = kl__due_iter(g->engine, g->shard);
