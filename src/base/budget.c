@@ -464,7 +464,8 @@ kl_failure kl_fail_memory(struct kl_err *err) {
 
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
     size_t user_limit = c->budget->user_limit;
-    if (c->refused > user_limit) {
+    /* A user's subscriptions and connections always hold a little. A retry would only repeat a query that is too large. */
+    if (c->refused > user_limit || (!c->by_others && c->refused > user_limit / 8 * 7)) {
         kl_fail(err, KL_E_TOO_LARGE,
             "request exceeds the per-user memory limit of %zu bytes (limits.user_memory_bytes)", user_limit);
         kl_err_hint(err, "%s", TOO_LARGE_HINT);

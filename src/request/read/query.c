@@ -73,7 +73,10 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
     if (!kl_auth_bypasses_policies(q->session)) {
         kl_pool_allow_preemption(r.ctx.until.cancelled);
     }
+    const size_t scratch_limit = w->scratch.limit;
+    w->scratch.limit = KL_MIN(scratch_limit, kl_charge_limit(&charge)); /* a forced charge does not limit it */
     enum kl_rc rc = q->evaluate != NULL ? kl__read_with(&r, q, w, err) : kl__read(&r, q->bound, q->sink, w, err);
+    w->scratch.limit = scratch_limit;
     kl_charge_end(&charge);
     return rc;
 }

@@ -35,6 +35,8 @@ before(async () => {
   agent = await Agent.create(ana);
   wire = await Wire.connect(server, { user: 'ana' });
   socket = await Socket.open(ana);
+  socket.subscribe('small', 'SELECT count(*) FROM notes'); // holds a little of the user's memory
+  await socket.find((m) => m.type === 'subscription_ack');
 });
 after(async () => {
   wire.close();
