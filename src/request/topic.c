@@ -74,7 +74,7 @@ static enum kl_topic_start start_of(const struct kl_plan_topic *p) {
     case KL_FROM_LATEST:
         return p->group.len > 0 ? KL_START_LATEST : KL_START_NEWEST;
     default:
-        return p->group.len > 0 ? kl_topic_default_start() : KL_START_NEWEST;
+        return p->group.len > 0 ? KL_START_UNSEEN : KL_START_NEWEST;
     }
 }
 

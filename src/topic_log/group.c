@@ -250,8 +250,6 @@ void kl_topic__forget_group(struct kl_topic__state *s, uint32_t partition, struc
     }
 }
 
-enum kl_topic_start kl_topic_default_start(void) { return KL_START_UNSEEN; }
-
 uint64_t kl_topic__starting_offset(const struct kl_consume *c, const struct kl_topic__log *l) {
     switch (c->start) {
     case KL_START_EARLIEST:

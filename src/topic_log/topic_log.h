@@ -145,10 +145,8 @@ enum kl_topic_start {
     KL_START_OFFSET,
     KL_START_TIME,   /* start with the messages written at or after time_ms; only without a group */
     KL_START_NEWEST, /* return the most recent messages; only without a group */
-    KL_START_UNSEEN /* KL_START_EARLIEST, or KL_START_LATEST for a group that was dropped; see kl_topic_default_start */
+    KL_START_UNSEEN  /* KL_START_EARLIEST, or KL_START_LATEST for a group that was dropped */
 };
-/* Returns the start of a consumer group whose request names none. */
-enum kl_topic_start kl_topic_default_start(void);
 struct kl_consume {
     struct kl_topic *topic;
     struct kl_slice group; /* consumer group; if empty, messages are read without being leased */

@@ -38,7 +38,7 @@ enum kl_rc kl_net__read_topic_start(struct kl_slice json, struct kl_topic_reques
     struct kl_slice s = kl_slice_trim(json);
     int64_t offset;
     if (s.len == 0) {
-        x->start = x->group.len > 0 ? kl_topic_default_start() : KL_START_LATEST;
+        x->start = x->group.len > 0 ? KL_START_UNSEEN : KL_START_LATEST;
         return KL_OK;
     }
     if (kl_slice_ieq(s, KL_S("\"latest\""))) {
