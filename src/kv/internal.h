@@ -230,6 +230,9 @@ enum kl_rc kl_kv__recheck_corruption(struct kl_kv *s, struct kl_err *err);
 /* Sets s->inventory, also after an error. Returns KL_E_CORRUPT if RocksDB would mistake the store for a new one, or for
  * an older state of it. Changes no file. */
 enum kl_rc kl_kv__open_inventory(struct kl_kv *s, struct kl_err *err);
+/* Handles a store without a valid inventory. Returns KL_E_CORRUPT if its MANIFEST proves that a log is missing, and
+ * otherwise logs a warning. `options` are those of the database, which decrypt the MANIFEST. Changes no file. */
+enum kl_rc kl_kv__verify_unlisted(struct kl_kv *s, const rocksdb_options_t *options, struct kl_err *err);
 struct kl_kv__listed_file;
 /* Gets the newest log of a store that is being opened, or the number 0. Returns true if it is listed. */
 bool kl_kv__inventory_newest_log(struct kl_kv__inventory *inv, struct kl_kv__listed_file *ret);

@@ -14,7 +14,8 @@
  * commit, which ingests table files, pins the part of the log that precedes it.
  *
  * The file is overwritten in place, which works on a full disk. A store also opens without a valid inventory, because a
- * crash can tear it, and a checkpoint has none. It contains no user data, and is not encrypted. Little-endian layout:
+ * crash can tear it, and a checkpoint has none; see kl_kv__verify_unlisted. It contains no user data, and is not
+ * encrypted. Little-endian layout:
  *   u64 XXH3 of the rest, up to the last entry | u8 version (2) | u32 number of entries
  *   for each entry: u64 file number | u8 1 for a MANIFEST, 0 for a log | u64 bytes | u64 checksum | u64 pinned bytes */
 #include "kv/inventory.h"
@@ -43,8 +44,9 @@ struct kl_kv__inventory {
     char *path;
     struct stat identity; /* of the directory, because RocksDB writes its path in several forms */
     bool lists_logs;
-    uint64_t newest_stored_log; /* number of the newest log before the store was opened, or 0 */
-    atomic_bool is_outdated;    /* a log has synced bytes that the file may not list durably */
+    enum { USABLE, MISSING, INVALID } found; /* the state of the file in an existing store */
+    uint64_t newest_stored_log;              /* number of the newest log before the store was opened, or 0 */
+    atomic_bool is_outdated;                 /* a log has synced bytes that the file may not list durably */
     /* orders the writes of the file; held to add or remove an entry; acquired before `lock` */
     pthread_mutex_t file_lock;
     pthread_mutex_t lock; /* protects the remaining fields; never held during I/O */
@@ -106,6 +108,7 @@ static uint64_t newest_log(const struct kl_kv__inventory *inv) {
 static enum kl_rc load(struct kl_kv__inventory *inv, struct kl_err *err) {
     kl_auto_buf stored = {0};
     if (!kl_path_exists(inv->path)) {
+        inv->found = MISSING;
         return KL_OK;
     }
     KL_TRY(kl_file_read(inv->path, FILE_BYTES_MAX, &stored, err));
@@ -125,6 +128,7 @@ static enum kl_rc load(struct kl_kv__inventory *inv, struct kl_err *err) {
     }
     if (r.failed || version != VERSION || XXH3_64bits(start.ptr, (size_t)(r.ptr - start.ptr)) != checksum) {
         inv->n = 0;
+        inv->found = checksum == 0 ? MISSING : INVALID; /* a crash can leave a new file empty or zeroed */
     }
     return KL_OK;
 }
@@ -356,6 +360,27 @@ enum kl_rc kl_kv__open_inventory(struct kl_kv *s, struct kl_err *err) {
     kl_err_hint(err, "Nothing was changed. Restore the file, or run kalamdb-server once with --accept-log-loss to "
                      "continue without those commits. See docs/operating/troubleshooting.md.");
     return KL_E_CORRUPT;
+}
+
+enum kl_rc kl_kv__verify_unlisted(struct kl_kv *s, const rocksdb_options_t *options, struct kl_err *err) {
+    const struct kl_kv__inventory *inv = s->inventory;
+    if (inv->found == USABLE || !inv->lists_logs) {
+        return KL_OK;
+    }
+
+    /* RocksDB creates the first log before the column families, and always keeps its newest log. A checkpoint may have
+     * no log, but has no inventory either. */
+    if (inv->found == INVALID && inv->newest_stored_log == 0) {
+        char *error = NULL;
+        size_t n_families = 0;
+        char **names = rocksdb_list_column_families(options, s->path, &n_families, &error);
+        rocksdb_list_column_families_destroy(names, n_families);
+        KL_TRY(error != NULL ? kl_kv__error(error, "cannot open the store", err) : KL_OK);
+        KL_TRY(n_families > 1 ? kl_kv__fail_corrupt(s->path, "the write-ahead log is missing", err) : KL_OK);
+    }
+    kl_log_warn("store", "%s is %s, so the loss of a write-ahead log or of its end cannot be detected at this start",
+        inv->path, inv->found == MISSING ? "missing or empty" : "invalid");
+    return KL_OK;
 }
 
 bool kl_kv__inventory_newest_log(struct kl_kv__inventory *inv, struct kl_kv__listed_file *ret) {

@@ -14,16 +14,18 @@ struct kl_kv__monitor {
     struct kl_mailbox stop; /* receives no tasks; closing it ends the thread's wait */
 };
 
-void kl_kv_sync_log(struct kl_kv *s) {
+enum kl_rc kl_kv_sync_log(struct kl_kv *s, struct kl_err *err) {
     char *error = NULL;
+    KL_TRY(kl_kv__check_not_failed(s, err)); /* a later sync can succeed although the pages are lost */
     rocksdb_flush_wal(s->db, 1, &error);
-    rocksdb_free(error);
+    return kl_kv__end_write(s, error, "cannot sync the write-ahead log", err);
 }
 
 /* Syncs the commits that have skipped that, because recovery detects lost sectors only in the synced part of a log. */
 static void sync_log(struct kl_kv *s) {
-    if (atomic_exchange(&s->has_unsynced, false) && !kl_kv_failed(s)) {
-        kl_kv_sync_log(s);
+    struct kl_err err;
+    if (atomic_exchange(&s->has_unsynced, false) && !kl_kv_failed(s) && kl_kv_sync_log(s, &err) != KL_OK) {
+        kl_log_error("store", "%s%s", err.msg, kl_kv_failed(s) ? "; the server no longer accepts writes" : "");
     }
 }
 

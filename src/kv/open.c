@@ -41,6 +41,11 @@ static enum kl_rc open_families(struct kl_kv *s, const struct kl_kv_options *opt
 
     rocksdb_options_t *db = kl_kv__db_options(options, write_buffer);
     kl_kv__env_select(s->env, db);
+    enum kl_rc rc = kl_kv__verify_unlisted(s, db, err);
+    if (rc != KL_OK) {
+        rocksdb_options_destroy(db);
+        return rc;
+    }
     rocksdb_options_t *per_family[KL_CF_COUNT + 1];
     const char *names[KL_CF_COUNT + 1];
     rocksdb_column_family_handle_t *handles[KL_CF_COUNT + 1] = {0};
@@ -61,7 +66,7 @@ static enum kl_rc open_families(struct kl_kv *s, const struct kl_kv_options *opt
     rocksdb_options_destroy(db);
     if (error) {
         s->db = NULL;
-        enum kl_rc rc = kl_kv__error(error, "cannot open the store", err);
+        rc = kl_kv__error(error, "cannot open the store", err);
         if (rc == KL_E_CORRUPT) {
             kl_err_hint(err,
                 "A file in %.120s is corrupt. Nothing was changed. Restore the file, or restore from a backup.",

@@ -266,7 +266,7 @@ static enum kl_rc try_renewal(struct token *t, struct kl_object_store *store, st
     kl__awaited_init(&x.awaited, e, KL_SHARD_META, apply_renewal);
     KL_TRY(kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err));
     if (!e->options.sync) {
-        kl_kv_sync_log(e->options.store);
+        KL_TRY(kl_kv_sync_log(e->options.store, err));
     }
     if (is_disputed(t) && !was_disputed) {
         kl_log_warn(TARGET, "storage \"%s\" is disputed by a server with a copy of this data directory", t->storage_id);

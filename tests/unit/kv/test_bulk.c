@@ -506,12 +506,17 @@ static void test_failures(void **state) {
     assert_int_equal(expect_complete_version(4), 5);
 }
 
-/* Replaces the C library's function for RocksDB, so that the fault point test.table_sync can fail a table file. */
+/* Replaces the C library's function for RocksDB, so that the fault point test.table_sync can fail a table file, and
+ * test.log_sync a write-ahead log. */
 __attribute__((visibility("default"))) int fdatasync(int fd) {
     char link[32], path[4096] = "";
     snprintf(link, sizeof(link), "/proc/self/fd/%d", fd);
     if (readlink(link, path, sizeof(path) - 1) > 0 && strstr(path, ".sst") && kl_fault("test.table_sync")) {
         errno = ENOSPC;
+        return -1;
+    }
+    if (strstr(path, ".log") && kl_fault("test.log_sync")) {
+        errno = EIO;
         return -1;
     }
     return (int)syscall(SYS_fdatasync, fd);

@@ -1,7 +1,9 @@
 /* Tests that a store with lost files does not open, and that the files which a crash leaves are not mistaken for that.
  * tests/it/durability/lost_files.test.ts covers the server and encryption. */
+#include "../wait.h"
 #include "kv/internal.h"
 #include "kv/log_loss.h"
+#include "kv/sync.h"
 #include "store_test.h"
 #include <fcntl.h>
 #include <glob.h>
@@ -172,6 +174,44 @@ static void test_torn_missing_or_outdated_inventory(void **state) {
     expect_intact();
 }
 
+static void remove_logs(void) {
+    for (int i = 0; i < 2; i++) {
+        kl_autofree char *path = first_file("*.log");
+        assert_int_equal(unlink(path), 0);
+    }
+}
+
+static void test_lost_logs_with_an_invalid_inventory(void **state) {
+    create_store();
+    remove_logs();
+    write_file("INVENTORY", KL_S("not an inventory"));
+    expect_corrupt("the write-ahead log is missing");
+    kl_autofree char *path = first_file("INVENTORY");
+    assert_int_equal(truncate(path, 9), 0);
+    expect_corrupt("the write-ahead log is missing");
+
+    /* The directory now resembles a checkpoint whose first opening was interrupted. */
+    assert_int_equal(truncate(path, 0), 0);
+    struct kl_kv *s = open_store(store_dir);
+    expect_key(s, KL_CF_META, "flushed");
+    kl_kv_close(s);
+}
+
+/* The override of fdatasync is in test_bulk.c. */
+static void test_failed_sync_of_earlier_commits(void **state) {
+    struct kl_kv *s = open_store(store_dir);
+    struct kl_batch *b = kl_batch_new(s);
+    kl_batch_put(b, KL_CF_ROW, KL_S("unsynced"), KL_S("1"));
+    kl_fault_set("test.log_sync:1");
+    assert_ok(kl_kv_commit(s, &b, 1, false, NULL));
+    WAIT_FOR(kl_kv_failed(s));
+    kl_fault_set(NULL);
+    assert_int_equal(kl_kv_commit(s, &b, 1, false, NULL), KL_E_IO);
+    assert_int_equal(kl_kv_sync_log(s, NULL), KL_E_IO);
+    kl_batch_free(b);
+    kl_kv_close(s);
+}
+
 static void test_interrupted_creation(void **state) {
     assert_ok(kl_dir_create(store_dir, 0700, NULL));
     write_file("LOCK", KL_S(""));
@@ -197,6 +237,8 @@ int main(void) {
         cmocka_unit_test_teardown(test_older_manifest, clean_up),
         cmocka_unit_test_teardown(test_torn_write_to_the_manifest, clean_up),
         cmocka_unit_test_teardown(test_torn_missing_or_outdated_inventory, clean_up),
+        cmocka_unit_test_teardown(test_lost_logs_with_an_invalid_inventory, clean_up),
+        cmocka_unit_test_teardown(test_failed_sync_of_earlier_commits, clean_up),
         cmocka_unit_test_teardown(test_interrupted_creation, clean_up),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
