@@ -52,6 +52,12 @@ static enum kl_rc replay_record(struct kl__raft_log *l, const struct kl__record 
     return KL_OK;
 }
 
+/* The receiver of the replayed entries. */
+struct replay {
+    kl__raft_log_each *each;
+    void *ctx;
+};
+
 /* Returns true if a valid record after the offset `at` shows that the log had been synced past that offset. */
 static bool was_synced(struct kl_slice bytes, uint32_t segment, size_t at) {
     struct kl__record r;
@@ -66,14 +72,15 @@ static bool was_synced(struct kl_slice bytes, uint32_t segment, size_t at) {
 }
 
 /* Replays the valid records of one segment. Returns KL_E_CORRUPT if synced data is missing from it or from the previous
- * segment. */
+ * segment. Sets *ret_confirmed to the offset up to which its records state that it was synced. */
 static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struct kl_slice bytes,
-    kl__raft_log_each *each, void *ctx, struct kl_err *err) {
+    const struct replay *to, size_t *ret_confirmed, struct kl_err *err) {
     struct kl__record r;
     __attribute__((cleanup(kl__segment_codec_deinit))) struct kl__segment_codec codec = {
         .segment = segment, .keys = l->keys};
     struct kl_slice left = bytes;
     enum kl_rc rc;
+    *ret_confirmed = 0;
 
     for (l->at = 0; (rc = kl__segment_get(&codec, l->at, &left, &r)) == KL_OK; l->at = bytes.len - left.len) {
         uint64_t from = kl__position(segment, l->at);
@@ -82,8 +89,11 @@ static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struc
         if (l->at == 0 && segment > l->first_segment && r.synced != l->synced_to) {
             return fail_corrupt(l, l->synced_to, err);
         }
-        if (replay_record(l, &r, from, kl__position(segment, bytes.len - left.len), each, ctx) != KL_OK) {
+        if (replay_record(l, &r, from, kl__position(segment, bytes.len - left.len), to->each, to->ctx) != KL_OK) {
             return fail_corrupt(l, from, err);
+        }
+        if (r.synced >> 32 == segment) {
+            *ret_confirmed = KL_MIN((uint32_t)r.synced, l->at);
         }
     }
 
@@ -101,16 +111,24 @@ static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struc
     return KL_OK;
 }
 
-/* Truncates any torn write from the last segment and syncs the file, so that all replayed records are durable. */
-static enum kl_rc end_last_segment(struct kl__raft_log *l, struct kl_err *err) {
+/* Truncates any torn write from the last segment and syncs the file, so that all replayed records are durable. Writes
+ * the records after `confirmed` again, because the kernel keeps the pages of a failed sync, but marks them as clean. */
+static enum kl_rc end_last_segment(
+    struct kl__raft_log *l, struct kl_slice bytes, size_t confirmed, struct kl_err *err) {
     kl_autofree char *path = kl__segment_path(l->dir, l->segment);
     int fd = open(path, O_WRONLY | O_CLOEXEC);
-    bool ok = fd >= 0 && ftruncate(fd, (off_t)l->at) == 0 && fsync(fd) == 0;
+    bool ok = fd >= 0;
+    for (size_t at = confirmed; ok && at < l->at;) {
+        ssize_t n = TEMP_FAILURE_RETRY(pwrite(fd, bytes.ptr + at, l->at - at, (off_t)at));
+        ok = n > 0;
+        at += ok ? (size_t)n : 0;
+    }
+    ok = ok && ftruncate(fd, (off_t)l->at) == 0 && fsync(fd) == 0;
     if (l->at == 0) { /* the last segment is empty, so the next segment reuses its number */
         l->segment--;
     }
     if (!ok) {
-        kl_fail(err, KL_E_IO, "cannot truncate \"%s\": %s", path, strerror(errno));
+        kl_fail(err, KL_E_IO, "cannot write \"%s\": %s", path, strerror(errno));
     }
     if (fd >= 0) {
         close(fd);
@@ -128,15 +146,16 @@ static enum kl_rc read_segment(struct kl__raft_log *l, uint32_t segment, struct 
 enum kl_rc kl__raft_log_replay(struct kl__raft_log *l, kl__raft_log_each *each, void *ctx, struct kl_err *err) {
     kl_auto_buf file = {0};
     kl_buf_init(&file, LARGEST_SEGMENT);
+    size_t confirmed = 0;
     for (uint32_t i = l->first_segment; l->segment && i <= l->segment; i++) {
         KL_TRY(read_segment(l, i, &file, err));
-        KL_TRY(replay_segment(l, i, kl_buf_view(&file), each, ctx, err));
+        KL_TRY(replay_segment(l, i, kl_buf_view(&file), &(struct replay){each, ctx}, &confirmed, err));
     }
 
     /* After a crash of the process alone, the last records may exist only in the page cache. The core treats every
      * replayed entry as stored, so they must be synced before it starts. */
     if (l->segment) {
-        KL_TRY(end_last_segment(l, err));
+        KL_TRY(end_last_segment(l, kl_buf_view(&file), confirmed, err));
     }
 
     KL_MUST(kl_thread_start(&l->thread, kl__raft_log_run, l) == 0);

@@ -4,6 +4,7 @@
 #include "raft/raft_log.h"
 #include "raft/segment.h"
 
+#include <inttypes.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -404,10 +405,34 @@ static void test_forged_record(void **state) {
     assert_int_equal(try_log(), master_key != NULL ? KL_E_CORRUPT : KL_OK);
 }
 
+/* Returns the number of bytes that the calling thread has written. */
+static uint64_t written_bytes(void) {
+    uint64_t bytes = 0;
+    FILE *f = fopen("/proc/thread-self/io", "re");
+    assert_int_equal(fscanf(f, "rchar: %*u wchar: %" SCNu64, &bytes), 1);
+    fclose(f);
+    return bytes;
+}
+
+/* Checks that a start writes the records again that no later one confirms, and no others. Their sync may have failed,
+ * after which the cache has pages that the disk lacks. */
+static void test_unconfirmed_records_are_written_again(void **state) {
+    append(1, 4, 1, 50000);
+    sync_log();
+    append(5, 1, 1, 20000);
+    sync_log();
+    const uint64_t before = written_bytes();
+    reopen();
+    assert_in_range(written_bytes() - before, 20000, 25000);
+    assert_same(1, 5);
+    assert_readable(1, 5);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(test_survives_restart, setup, teardown),
         cmocka_unit_test_setup_teardown(test_many_segments, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_unconfirmed_records_are_written_again, setup, teardown),
         cmocka_unit_test_setup_teardown(test_every_byte, setup, teardown),
         cmocka_unit_test_setup_teardown(test_forged_record, setup, teardown),
         cmocka_unit_test_setup_teardown(test_lost_segment, setup, teardown),
