@@ -79,6 +79,7 @@ struct token {
     struct kl_slice literal;
     bool padded, ordinal, upper_ordinal; /* `padded` is false if the pattern has the FM prefix */
     bool quoted;
+    bool is_translated; /* the TM prefix, which omits the padding of the names of months and days */
 };
 
 static const struct pattern_word *word_at(struct kl_slice s) {
@@ -119,8 +120,12 @@ static bool next_token(struct kl_slice *s, bool *in_quotes, struct token *t) {
             *s = kl_slice_from(*s, 2);
             continue;
         }
-        if (kl_slice_starts_with(*s, KL_S("FX")) || kl_slice_starts_with(*s, KL_S("fx")) ||
-            kl_slice_starts_with(*s, KL_S("TM"))) {
+        if (kl_slice_starts_with(*s, KL_S("TM")) || kl_slice_starts_with(*s, KL_S("tm"))) {
+            t->is_translated = true;
+            *s = kl_slice_from(*s, 2);
+            continue;
+        }
+        if (kl_slice_starts_with(*s, KL_S("FX")) || kl_slice_starts_with(*s, KL_S("fx"))) {
             *s = kl_slice_from(*s, 2);
             continue;
         }
@@ -357,7 +362,7 @@ static bool put_field(const struct token *t, const struct date_fields *b, struct
         if (p == P_MON) {
             put_abbreviation(t, months[b->month - 1], out);
         } else {
-            put_name(t, months[b->month - 1], 9, out);
+            put_name(t, months[b->month - 1], t->is_translated ? 0 : 9, out);
         }
         return true;
     case P_AD:
@@ -369,7 +374,8 @@ static bool put_field(const struct token *t, const struct date_fields *b, struct
         if (p == P_DY) {
             put_abbreviation(t, days[weekday(b->day)], out);
         } else {
-            put_name(t, p == P_AD ? dotted(t, "AD", "A.D.") : days[weekday(b->day)], p == P_AD ? 0 : 9, out);
+            put_name(t, p == P_AD ? dotted(t, "AD", "A.D.") : days[weekday(b->day)],
+                p == P_AD || t->is_translated ? 0 : 9, out);
         }
         return true;
     default:
