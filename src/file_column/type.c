@@ -39,6 +39,23 @@ static const struct mark signatures[] = {
     {"audio/flac", 0, KL_S("fLaC"), NULL},
     {"audio/wav", 8, KL_S("WAVE"), "audio/"},
     {"audio/ogg", 0, KL_S("OggS"), "video/"},
+    /* The major brand of an ISO media file. Generic ones, such as isom and mp42, do not tell audio from video. */
+    {"audio/mp4", 4, KL_S("ftypM4A "), "audio/"},
+    {"audio/mp4", 4, KL_S("ftypM4B "), "audio/"},
+    {"audio/mp4", 4, KL_S("ftypM4P "), "audio/"},
+    {"image/heic", 4, KL_S("ftypheic"), "image/hei"},
+    {"image/heic", 4, KL_S("ftypheix"), "image/hei"},
+    {"image/heic", 4, KL_S("ftypheim"), "image/hei"},
+    {"image/heic", 4, KL_S("ftypheis"), "image/hei"},
+    {"image/heic-sequence", 4, KL_S("ftyphevc"), "image/hei"},
+    {"image/heif", 4, KL_S("ftypmif1"), "image/hei"},
+    {"image/heif-sequence", 4, KL_S("ftypmsf1"), "image/hei"},
+    {"image/avif", 4, KL_S("ftypavif"), NULL},
+    {"image/avif", 4, KL_S("ftypavis"), NULL},
+    {"image/x-canon-cr3", 4, KL_S("ftypcrx "), NULL},
+    {"video/quicktime", 4, KL_S("ftypqt  "), "audio/"},
+    {"video/3gpp", 4, KL_S("ftyp3gp"), "audio/"},
+    {"video/3gpp2", 4, KL_S("ftyp3g2"), "audio/"},
     {"video/mp4", 4, KL_S("ftyp"), "video/"},
     {"video/webm", 0, KL_S("\x1a\x45\xdf\xa3"), "video/"},
 };
@@ -52,12 +69,17 @@ static const struct {
 } extra_checks[] = {
     {"WEBP", 0, KL_S("RIFF")}, {"WAVE", 0, KL_S("RIFF")}, {"BM", 6, KL_S("\0\0\0\0")}, {"ID3", 4, KL_S("\0")}};
 
-/* Media types that have no signature of their own, each paired with the detected type whose signature it shares. */
+/* Media types that can have the signature of another type, each after that type. */
 static const struct {
     const char *mark, *type;
-} shared_signatures[] = {{"video/mp4", "audio/mp4"}, {"video/mp4", "audio/x-m4a"}, {"video/mp4", "image/heic"},
-    {"video/mp4", "image/heif"}, {"video/mp4", "image/avif"}, {"video/webm", "audio/webm"}, {"audio/ogg", "audio/opus"},
-    {"audio/ogg", "application/ogg"}, {"application/zip", "model/3mf"}, {"audio/mpeg", "audio/mp3"}};
+} shared_signatures[] = {{"video/mp4", "audio/mp4"}, {"video/mp4", "audio/x-m4a"}, {"video/mp4", "audio/m4a"},
+    {"video/mp4", "video/quicktime"}, {"video/mp4", "video/3gpp"}, {"video/mp4", "image/heic"},
+    {"video/mp4", "image/heif"}, {"video/mp4", "image/avif"}, {"video/quicktime", "audio/mp4"},
+    {"video/quicktime", "video/mp4"}, {"video/3gpp", "audio/mp4"}, {"video/3gpp", "video/mp4"},
+    {"video/3gpp2", "audio/mp4"}, {"video/3gpp2", "video/mp4"}, {"image/heif", "image/heic"},
+    {"image/heif", "image/avif"}, {"image/heic", "image/heif"}, {"video/webm", "audio/webm"},
+    {"audio/ogg", "audio/opus"}, {"audio/ogg", "application/ogg"}, {"application/zip", "model/3mf"},
+    {"audio/mpeg", "audio/mp3"}};
 
 static const struct {
     const char *ending, *type;
@@ -172,7 +194,11 @@ struct kl_slice kl_file_column_type(struct kl_slice head, struct kl_slice claime
     if (markup != NULL) {
         return starts_with(claimed, "text/") ? claimed : kl_slice_str(markup);
     }
-    return claimed.len == 0 || has_signature(claimed) ? KL_S("application/octet-stream") : claimed;
+    /* Old QuickTime files and the segments of a stream have no brand. */
+    const bool may_lack_signature =
+        kl_slice_ieq_str(claimed, "video/quicktime") || kl_slice_ieq_str(claimed, "audio/mp4");
+    return claimed.len == 0 || (has_signature(claimed) && !may_lack_signature) ? KL_S("application/octet-stream")
+                                                                               : claimed;
 }
 
 /* ---- serving ---- */
