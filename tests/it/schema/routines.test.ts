@@ -223,6 +223,8 @@ test('a temporary function is private to its connection, and no definition can d
 test('unsupported constructs are rejected by name, and handlers cannot hide them', async () => {
   for (const [body, name] of [
     ['ASSERT true;', 'ASSERT'],
+    ["EXECUTE AS USER 'ann' (SELECT 1);", 'EXECUTE AS'],
+    ['EXECUTE AS ALL USERS (SELECT 1);', 'EXECUTE AS'],
     ["EXECUTE 'SELECT 1; SELECT 2';", 'EXECUTE'],
     ['COMMIT;', 'COMMIT'],
     ['SAVEPOINT s;', 'transaction control'],

@@ -177,6 +177,13 @@ enum kl_rc kl_pl__execute(struct kl_pl *p, enum kl_instruction_op op, struct kl_
     struct kl_pl_target *targets = NULL;
     bool has_using = false, is_strict = false;
     const char *text;
+    if (kl_pl__is_at(p, "as")) {
+        kl_fail_state(
+            p->c->err, KL_E_INVALID_SQL, KL_STATE_FEATURE_NOT_SUPPORTED, "EXECUTE AS is not supported in PL/pgSQL");
+        kl_err_hint(p->c->err, "A function or block runs for one user. Send EXECUTE AS as a statement of its own, or "
+                               "keep the rows that several users need in a SHARED table.");
+        return KL_E_INVALID_SQL;
+    }
     KL_TRY(kl_pl__text(p, ends, &text));
     kl_buf_printf(&list, "(%s)::text", text);
     while (!kl_pl__is_at(p, "; loop")) {
