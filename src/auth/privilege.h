@@ -29,6 +29,11 @@ bool kl_auth_has_privilege(const struct kl_session *s, const struct kl_table *t,
  * Also fails for a USER table if the session must choose a user first. */
 enum kl_rc kl_auth_need_privilege(
     const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col, struct kl_err *err);
+/* Returns true for a service account if service_role has lost any privilege on the table or its sequences. It then
+ * cannot run DDL on the table, which can read, overwrite or expose the rows. */
+static inline bool kl_auth_has_lost_table(const struct kl_session *s, const struct kl_table *t) {
+    return kl_auth_grantee(s) == KL_GRANTEE_SERVICE && t->privileges.revoked[KL_GRANTEE_SERVICE] != 0;
+}
 /* Returns true if the caller may call a function on which `roles` have the EXECUTE privilege. The mask may
  * include KL_DENIED_TO_SERVICE. */
 bool kl_auth_may_execute(const struct kl_session *s, unsigned roles);

@@ -43,33 +43,11 @@ static bool stays_insertable(const struct kl_table *t, const struct kl_privilege
     return false;
 }
 
-/* Rejects a service account's GRANT that would give service_role a privilege that it has lost on the table. */
-static enum kl_rc check_own_grant(
-    const struct kl__ddl *d, const struct kl_table *t, const struct kl_privilege_change *change, struct kl_err *err) {
-    if (change->revokes || !(kl_grantee_roles(change->grantees) & KL_POLICY_TO_SERVICE) ||
-        kl_role_is_admin(d->stmt->session.role)) {
-        return KL_OK;
-    }
-    unsigned named = change->on_table;
-    for (size_t i = 0; i < t->n_cols; i++) {
-        named |= change->on_columns[i];
-    }
-    if (named & t->privileges.revoked[KL_GRANTEE_SERVICE]) {
-        kl_fail(err, KL_E_PERMISSION_DENIED,
-            "permission denied for table %s: a service account cannot grant a privilege that service_role has lost",
-            t->name);
-        kl_err_hint(err, "Run the GRANT with the role dba or system.");
-        return KL_E_PERMISSION_DENIED;
-    }
-    return KL_OK;
-}
-
 static enum kl_rc change_table(
     struct kl__ddl *d, const struct kl_plan_grant *g, bool *ret_is_public, struct kl_err *err) {
     const struct kl_alter alter = {.op = KL_ALTER_PRIVILEGES, .privileges = &g->change};
     struct kl_slice ns = kl_slice_str(g->name.ns), name = kl_slice_str(g->name.name);
     uint32_t version;
-    KL_TRY(check_own_grant(d, kl_cat_table(kl__writer_current()->cat, ns, name), &g->change, err));
     KL_TRY(kl_cat_alter_table(d->catalog, ns, name, &alter, kl__ddl_now_us(d->run->engine), &version, err));
     const struct kl_table *t = kl_cat_table(kl_catalog_draft(d->catalog), ns, name);
     *ret_is_public = t->privileges.granted[KL_GRANTEE_PUBLIC] & g->change.on_table;

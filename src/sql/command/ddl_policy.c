@@ -1,5 +1,6 @@
 /* Parses CREATE, ALTER and DROP POLICY, and ALTER TABLE .. ROW LEVEL SECURITY, using PostgreSQL's grammar. All of them
  * are planned as ALTER TABLE. */
+#include "auth/privilege.h"
 #include "sql/bind/policy/names.h"
 #include "sql/bind/policy/policy.h"
 #include "sql/command/check_roles.h"
@@ -32,6 +33,12 @@ enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
     enum kl_rc rc = kl_auth_may_alter(KL_MIN(s->role, kl_auth_role_for_table(s, t)), t, p->err);
     if (rc != KL_OK && t->options.force_row_security && kl_auth_bypasses_policies(s)) {
         kl_err_hint(p->err, "Only a dba can change a table with FORCE ROW LEVEL SECURITY, or its policies.");
+    }
+    if (rc == KL_OK && kl_auth_has_lost_table(s, t)) {
+        rc = kl_fail(p->err, KL_E_PERMISSION_DENIED,
+            "permission denied for table %s: service_role has lost a privilege on it, and so cannot run DDL on it",
+            t->name);
+        kl_err_hint(p->err, "Run the statement with the role dba or system.");
     }
     return rc;
 }

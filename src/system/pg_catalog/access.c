@@ -31,7 +31,7 @@ bool kl__pg_has_column_privilege(
         return kl_auth_may_query(s, t);
     }
     if (privilege == KL__PG_ALTER) {
-        return t->type != KL_TABLE_SYSTEM && !kl_auth_is_bound(s) &&
+        return t->type != KL_TABLE_SYSTEM && !kl_auth_is_bound(s) && !kl_auth_has_lost_table(s, t) &&
                kl_auth_may_alter(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
     }
     if (privilege == KL__PG_TRUNCATE) {

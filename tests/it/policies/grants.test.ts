@@ -96,10 +96,19 @@ test('a REVOKE that names service_role is enforced, also for a user and after a 
       'TRUNCATE b.ledger',
       'GRANT SELECT ON b.keys TO service_role',
       'GRANT UPDATE (n) ON b.ledger TO PUBLIC',
+      "ALTER TABLE b.keys ALTER COLUMN k TYPE TEXT USING 'overwritten'",
+      'CREATE POLICY everyone ON b.keys FOR SELECT USING (true)',
+      "ALTER TABLE b.keys ADD CHECK (k <> 'guess')",
+      'CREATE UNIQUE INDEX ON b.keys (k)',
+      'ALTER SEQUENCE b.keys_id_seq RESTART',
+      'ALTER TABLE b.ledger RENAME TO replaced',
+      'GRANT SELECT ON b.keys TO anon',
+      'CREATE USER TABLE b.probe (id INT REFERENCES b.ledger)',
     ]) {
       await api.fail(sql, 'PERMISSION_DENIED');
     }
     await api.all("UPDATE b.ledger SET note = 'a' WHERE id = 1; SELECT * FROM b.open; SELECT b.g()");
+    await api.ok('ALTER TABLE b.open ADD COLUMN note TEXT');
     await bo.fail('SELECT b.g()', 'PERMISSION_DENIED');
     await each.root().all('GRANT SELECT ON b.keys TO service_role; GRANT USAGE ON SCHEMA shut TO service_role');
     await api.all('SELECT * FROM b.keys; SELECT * FROM shut.t');
