@@ -252,6 +252,7 @@ static struct kl_topic_op make_op(const struct kl_plan *plan, const struct kl_se
         .offset = p->offset};
     if (plan->kind == KL_PLAN_PUBLISH) {
         op.kind = KL_TOPIC_PUBLISH;
+        op.user = kl__topic_publisher(s);
     }
     return op;
 }
@@ -448,5 +449,7 @@ enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *
     }
     KL_TRY(kl__topic_may_use(r->engine, s, kl_slice_str(topic->ns), kl_slice_str(topic->name), err));
     KL_TRY(kl__topic_may_publish(r->engine, s, topic, err));
-    return kl__topic_add(w, &(struct kl_topic_op){.kind = KL_TOPIC_PUBLISH, .topic = topic, .value = payload}, err);
+    const struct kl_topic_op op = {
+        .kind = KL_TOPIC_PUBLISH, .topic = topic, .value = payload, .user = kl__topic_publisher(s)};
+    return kl__topic_add(w, &op, err);
 }

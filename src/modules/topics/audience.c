@@ -173,7 +173,9 @@ static enum kl_audience orphan_audience(const struct kl__audience *a, const stru
 
 enum kl_rc kl__audience_check(
     struct kl__audience *a, const struct kl_message *m, bool *ret_hidden, struct kl_err *err) {
-    *ret_hidden = m->user.len > 0 && !kl_acts_for_user(a->by.acts_for, m->user);
+    /* A bound account can use only its own groups, so the group identifies the messages that it has published. */
+    const bool is_own = m->table == NULL && kl__topic_is_own_group(a->group, m->user);
+    *ret_hidden = m->user.len > 0 && !is_own && !kl_acts_for_user(a->by.acts_for, m->user);
     if (*ret_hidden || m->exhausted || kl_role_is_admin(a->by.role)) {
         return KL_OK;
     }

@@ -9,11 +9,12 @@
 enum kl_rc kl__topic_check_sources(
     struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err);
 
-/* The state of the checks of one request. The caller sets the first three fields, and zeroes the others. */
+/* The state of the checks of one request. The caller sets the first four fields, and zeroes the others. */
 struct kl__audience {
     struct kl_engine *engine;
     const struct kl_topic *topic;
     struct kl__consumer by;
+    struct kl_slice group;
     struct kl_cat *cat;             /* acquired on first use */
     const struct kl_table *checked; /* the latest table that passed kl_sql_need_force_choice, or NULL */
     bool knows_letters;

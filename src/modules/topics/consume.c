@@ -67,17 +67,22 @@ enum kl_rc kl__topic_may_use(
     return rc;
 }
 
-/* Returns true if the group is named after the user, optionally followed by '/' and a suffix. User names contain no
- * '/', so a group belongs to only one account. */
-static bool is_own_group(struct kl_slice group, struct kl_slice user) {
-    return kl_slice_starts_with(group, user) && (group.len == user.len || group.ptr[user.len] == '/');
+struct kl_slice kl__topic_publisher(const struct kl_session *s) {
+    if (s->agent != NULL) {
+        return s->agent->user_role == KL_ROLE_SERVICE && !s->agent->acts_for_all ? s->user : KL_SLICE_NONE;
+    }
+    return s->actor_role == KL_ROLE_SERVICE && !s->acts_for_all ? s->actor : KL_SLICE_NONE;
+}
+
+bool kl__topic_is_own_group(struct kl_slice group, struct kl_slice account) {
+    return kl_slice_starts_with(group, account) && (group.len == account.len || group.ptr[account.len] == '/');
 }
 
 enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s, struct kl_slice group,
     struct kl_arena *arena, struct kl_slice *ret_acts_for, struct kl_err *err) {
     KL_TRY(kl__reject_connector_group(e, group, err));
     KL_TRY(kl_acts_for(e->options.store, s, arena, ret_acts_for, err));
-    if (ret_acts_for->len == 0 || is_own_group(group, s->user)) {
+    if (ret_acts_for->len == 0 || kl__topic_is_own_group(group, s->user)) {
         return KL_OK;
     }
     return kl_fail(err, KL_E_PERMISSION_DENIED,
@@ -336,7 +341,7 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__con
     KL_TRY(kl__topic_check_sources(e, c->topic, by, err));
     struct follow_up f = {.engine = e,
         .consume = c,
-        .audience = {.engine = e, .topic = c->topic, .by = by},
+        .audience = {.engine = e, .topic = c->topic, .by = by, .group = c->group},
         .visit = visit,
         .ctx = ctx,
         .dead_letter = find_dead_letter(e, c->topic)};

@@ -384,6 +384,7 @@ static void build_op(struct topic_run *r) {
         .topic = r->topic,
         .key = x->key,
         .value = x->value,
+        .user = kl__topic_publisher(x->session),
         .group = x->group,
         .consumer = kl__consumer_id(x->consumer, x->session),
         .partition = kl__topic_partition(x->partition, x->upto),

@@ -36,6 +36,12 @@ enum kl_rc kl__topic_may_use(
  * connector uses the topic, because the receiver would trust a message that names another tenant's user. */
 enum kl_rc kl__topic_may_publish(
     struct kl_engine *e, const struct kl_session *s, const struct kl_topic *t, struct kl_err *err);
+/* Returns the account to which a published message belongs: the caller if it is a bound service account, also while it
+ * acts as a user, and otherwise none. Other tenants do not receive such a message. */
+struct kl_slice kl__topic_publisher(const struct kl_session *s);
+/* Returns true if the group is named after the account, optionally followed by '/' and a suffix. Names contain no '/',
+ * so a group belongs to only one account. */
+bool kl__topic_is_own_group(struct kl_slice group, struct kl_slice account);
 /* Checks that the caller may consume as the consumer group. A service account that acts for only some users must use
  * its own groups, because consuming acknowledges the other users' messages in that group. *ret_acts_for is allocated in
  * the arena, for use with kl__consume. */

@@ -1,4 +1,4 @@
-// Tests that DDL does not reveal the retained messages of a topic to more accounts.
+// Tests which accounts receive the messages of a topic, and that DDL does not reveal retained ones to more accounts.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
@@ -41,6 +41,26 @@ test('after DROP SOURCE, a bound account receives only the other messages', asyn
   await assertDenied(acme, 'app.a_dead');
   await root.ok('ALTER TABLE app.a FORCE ROW LEVEL SECURITY');
   await assertDenied(free, 'app.a');
+});
+
+test("a tenant's published messages and their dead letters reach only its own groups and trusted accounts", async () => {
+  await server.createUser('globex', 'service');
+  await root.all(`ALTER USER 'globex' FOR 'globex-%'; CREATE TOPIC app.jobs_dead;
+    CREATE TOPIC app.jobs WITH (max_deliveries = 1, dead_letter = 'app.jobs_dead')`);
+  const globex = await server.login('globex');
+  await acme.all(`PUBLISH TO app.jobs VALUE 'statement'; BEGIN; PUBLISH TO app.jobs VALUE 'transaction'; COMMIT;
+    SELECT pg_notify('app.jobs', 'function')`);
+  await free.ok("PUBLISH TO app.jobs VALUE 'everyone'");
+  const payloads = async (as: Client, group: string, topic = 'app.jobs') =>
+    (await as.objects(`CONSUME FROM ${topic} GROUP '${group}'`)).map((m) => m.payload);
+  const all = ['statement', 'transaction', 'function', 'everyone'];
+  assert.deepEqual(await payloads(globex, 'globex'), ['everyone']);
+  assert.deepEqual(await payloads(acme, 'acme/jobs'), all);
+  assert.deepEqual(await payloads(free, 'trusted'), all);
+
+  await free.all("NACK app.jobs GROUP 'trusted' OFFSET 0; CONSUME FROM app.jobs GROUP 'trusted'");
+  assert.deepEqual(await payloads(globex, 'globex', 'app.jobs_dead'), []);
+  assert.equal((await payloads(acme, 'acme', 'app.jobs_dead')).length, 1);
 });
 
 test('keys and dead letters stay closed without their source, link or topic', async () => {
