@@ -26,8 +26,6 @@ static enum kl_rc fail_modified(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "the encrypted data was modified or truncated");
 }
 
-static enum kl_rc fail_full(struct kl_err *err) { return kl_fail_memory(err); }
-
 /* ---- keys and headers ---- */
 
 void kl_crypto_key_generate(struct kl_crypto_key *ret) {
@@ -213,9 +211,7 @@ enum kl_rc kl_cipher_decrypt_frame(
         return KL_E_END;
     }
     const struct kl_crypto_range all = {0, size - KL_CRYPTO_FRAME_OVERHEAD};
-    if (!kl_buf_reserve(out, KL_MAX(all.length, 1))) {
-        return fail_full(err);
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(out, KL_MAX(all.length, 1)), err);
     struct kl_slice chunk = kl_slice_from(kl_slice_head(*bytes, size), KL_CRYPTO_FRAME_PREFIX_BYTES);
     if (!decrypt_chunk(c, number, false, chunk, all, out->data + out->len)) {
         return fail_modified(err);
@@ -340,9 +336,7 @@ enum kl_rc kl_decrypt(const struct kl_crypto_key *key, struct kl_slice object, s
     uint64_t size = 0;
     KL_TRY(kl_cipher_open(&c, key, KL_CRYPTO_OBJECT, object, err));
     KL_TRY(kl_crypto_plain_size(KL_CRYPTO_OBJECT, object.len, &size, err));
-    if (!kl_buf_reserve(out, KL_MAX(size, 1))) {
-        return fail_full(err);
-    }
+    KL_TRY_ALLOC(kl_buf_reserve(out, KL_MAX(size, 1)), err);
     KL_TRY(kl_cipher_decrypt_range(&c, size, (struct kl_crypto_range){0, size},
         kl_slice_from(object, KL_CRYPTO_HEADER_BYTES), out->data + out->len, err));
     out->len += size;

@@ -93,8 +93,7 @@ enum kl_rc kl_object_store__sink_write(struct kl_object_store__sink *s, struct k
     if (s->buf) {
         kl_buf_slice(s->buf, bytes);
         s->bytes += bytes.len;
-        return s->buf->failed ? kl_fail(err, KL_E_TOO_LARGE, "the stored object is too large to read into memory")
-                              : KL_OK;
+        return s->buf->failed ? kl_fail_memory(err) : KL_OK;
     }
     while (bytes.len > 0) {
         ssize_t n =

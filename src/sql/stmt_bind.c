@@ -114,9 +114,8 @@ static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
     struct kl_query_input in;
     KL_TRY(kl_sql__plain_input(b->stmt, b->params, b->arena, &in, b->err));
     in.declared = !b->ctx->http_options;
-    if (b->ctx->inferred && !(in.inferred = KL_ARENA_ARRAY(b->arena, struct kl_inferred, b->params.n + 1))) {
-        return kl_fail_memory(b->err);
-    }
+    KL_TRY_ALLOC(
+        !b->ctx->inferred || (in.inferred = KL_ARENA_ARRAY(b->arena, struct kl_inferred, b->params.n + 1)), b->err);
     enum kl_rc rc = kl_sql__bind_query(b->ctx, &in, ret, b->err);
     if (rc != KL_OK && b->err && b->err->position > 0) {
         b->err->position = kl_sql__original_position(b->stmt, b->err->position);
@@ -185,9 +184,8 @@ static enum kl_rc new_fingerprint_plan(
     in.text = text;
     in.types = types;
     in.declared = !b->ctx->http_options;
-    if (b->ctx->inferred && !(in.inferred = KL_ARENA_ARRAY(b->arena, struct kl_inferred, in.n_types + 1))) {
-        return kl_fail_memory(b->err);
-    }
+    KL_TRY_ALLOC(
+        !b->ctx->inferred || (in.inferred = KL_ARENA_ARRAY(b->arena, struct kl_inferred, in.n_types + 1)), b->err);
     bool misses_constants = false;
     struct kl_sql_ctx ctx = *b->ctx;
     ctx.misses_constants = &misses_constants;

@@ -36,10 +36,7 @@ enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_sl
         return KL_OK;
     }
     struct kl__needed_parent *parent = kl_arena_alloc(&w->drain, sizeof(*parent) + entry->key.len);
-    if (parent == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE,
-            "the transaction exceeds its memory limit, because it references too many rows through foreign keys");
-    }
+    KL_TRY_ALLOC(parent != NULL, err);
     *parent = (struct kl__needed_parent){ws->last_parent, needed, ++ws->n_parents, entry->key.len};
     memcpy(parent->key, entry->key.data, entry->key.len);
     kl_map_put(needed, kl_key_view(&entry->key), parent);

@@ -22,9 +22,7 @@ enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, s
     p->is_key_shared |= mode == KL_LOCK_KEY_SHARE;
 
     /* The list and the sets that are built from it have no memory limit, so their size is charged to the arena. */
-    if (kl_arena_alloc(&w->drain, 4 * sizeof(*ws->locked_rows)) == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the transaction exceeds its memory limit, because it locks too many rows");
-    }
+    KL_TRY_ALLOC(kl_arena_alloc(&w->drain, 4 * sizeof(*ws->locked_rows)) != NULL, err);
     KL_GROW(ws->locked_rows, ws->cap_locked_rows, ws->n_locked_rows + 1);
     ws->locked_rows[ws->n_locked_rows++] =
         (struct kl__locked_row){p, head->seq, head->origin_seq, mode == KL_LOCK_KEY_SHARE};

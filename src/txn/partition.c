@@ -72,8 +72,7 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     p = KL_ARENA_NEW(&ws->arena, struct kl__txn_partition);
     struct kl_slice owner = kl_arena_dup(&ws->arena, user);
     if (p == NULL || (owner.ptr == NULL && user.len > 0)) {
-        return kl_fail(err, KL_E_TOO_LARGE,
-            "the transaction exceeds its memory limit, because it accesses the rows of too many tables or users");
+        return kl_fail_memory(err);
     }
     *p = (struct kl__txn_partition){.next = ws->partitions,
         .table = now,

@@ -440,10 +440,9 @@ static enum kl_rc collect_redacted(void *ctx, const struct kl__audit_entry *e, s
         .action = kl_arena_dup(&f->arena, e->action),
         .target = kl_arena_dup(&f->arena, e->target),
         .subject = kl_arena_dup(&f->arena, e->subject)};
-    if (redacted.actor.ptr == NULL || redacted.action.ptr == NULL || redacted.target.ptr == NULL ||
-        (e->subject.len > 0 && redacted.subject.ptr == NULL)) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the user's audit log entries are too large to redact in memory");
-    }
+    KL_TRY_ALLOC(redacted.actor.ptr != NULL && redacted.action.ptr != NULL && redacted.target.ptr != NULL &&
+                     (e->subject.len == 0 || redacted.subject.ptr != NULL),
+        err);
     KL_GROW(f->entries, f->cap, f->n + 1);
     f->entries[f->n++] = redacted;
     return KL_OK;

@@ -107,7 +107,7 @@ static void start(struct kl_net__request *r) {
     struct kl_slice rest = kl_slice_from(r->path, strlen("/v1/exports/"));
     struct export *x = KL_ARENA_NEW(&r->arena, struct export);
     if (!x) {
-        fail(r, KL_E_NOMEM, "out of memory");
+        kl_net__respond_failure(r, kl_fail_memory(&r->exec.err), &r->exec.err);
         return;
     }
     if (!kl_net__path_part(r, &rest, &x->user) || !kl_net__path_part(r, &rest, &x->id) || rest.ptr) {

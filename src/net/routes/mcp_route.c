@@ -182,13 +182,13 @@ static void handle_request(struct kl_net__request *r) {
     body = kl_net__own_body(r, body);
     r->forward_body = r->whole.data ? body : KL_SLICE_NONE;
     if (!body.ptr) {
-        respond_error(r, KL_E_NOMEM, "out of memory");
+        kl_net__respond_failure(r, kl_fail_memory(&r->exec.err), &r->exec.err);
         return;
     }
     if (kl_net__mcp_is_batch(r, body)) {
         state_of(r)->batch = kl_net__mcp_batch_start(r, body);
         if (state_of(r)->batch == NULL) {
-            respond_error(r, KL_E_NOMEM, "out of memory");
+            kl_net__respond_failure(r, kl_fail_memory(&r->exec.err), &r->exec.err);
         }
         return;
     }

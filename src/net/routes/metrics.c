@@ -558,7 +558,7 @@ static void send_metrics(struct kl_task *t) {
         return;
     }
     if (r->out.failed) {
-        fail(r, KL_E_NOMEM, "out of memory");
+        kl_net__respond_failure(r, kl_fail_memory(&r->exec.err), &r->exec.err);
         return;
     }
     kl_net__respond(r, 200, "text/plain; version=0.0.4; charset=utf-8");

@@ -132,9 +132,7 @@ static enum kl_rc bind_direction(struct kl_binder *b, const PgQuery__SortBy *sor
         return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, sort->location), "ORDER BY USING is not supported");
     }
     kl_sql__order_direction(sort, &key->descending, &key->nulls_first);
-    if (to->order == NULL && (to->order = KL_ARENA_NEW(b->eb.arena, struct kl_order_key)) == NULL) {
-        return kl_fail_memory(err);
-    }
+    KL_TRY_ALLOC(to->order != NULL || (to->order = KL_ARENA_NEW(b->eb.arena, struct kl_order_key)) != NULL, err);
     return KL_OK;
 }
 

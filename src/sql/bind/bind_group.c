@@ -287,9 +287,7 @@ static enum kl_rc default_order(
         return KL_OK;
     }
     size_t n = w != NULL ? w->n_keys : s->groups.n_keys;
-    if (n > 0 && (sel->order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, n)) == NULL) {
-        return kl_fail_memory(err);
-    }
+    KL_TRY_ALLOC(n == 0 || (sel->order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, n)) != NULL, err);
     for (; sel->n_order < n; sel->n_order++) {
         sel->order[sel->n_order] =
             w != NULL ? w->keys[sel->n_order] : (struct kl_order_key){.expr = s->groups.keys[sel->n_order]};

@@ -152,9 +152,7 @@ enum kl_rc kl_sql__bind_named_windows(struct kl_binder *b, struct kl_err *err) {
     if (n > KL_RESULTS_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "a query can have at most %d windows", KL_RESULTS_MAX);
     }
-    if (n > 0 && (s->named = KL_ARENA_ARRAY(b->eb.arena, struct kl_window, n)) == NULL) {
-        return kl_fail_memory(err);
-    }
+    KL_TRY_ALLOC(n == 0 || (s->named = KL_ARENA_ARRAY(b->eb.arena, struct kl_window, n)) != NULL, err);
     s->no_windows = "window definitions";
     for (size_t i = 0; i < n; i++) {
         const PgQuery__WindowDef *def = s->select->window_clause[i]->window_def;

@@ -45,9 +45,8 @@ enum kl_rc kl_sql__bind_whole_row(
     struct kl_fields *fields;
     KL_TRY_ALLOC(args != NULL, err);
     KL_TRY(kl_fields_new(item->n_columns, b->eb.arena, &fields, err));
-    if (item->type_name != NULL && (fields->name = kl_arena_printf(b->eb.arena, "%s", item->type_name)) == NULL) {
-        return kl_fail_memory(err);
-    }
+    KL_TRY_ALLOC(
+        item->type_name == NULL || (fields->name = kl_arena_printf(b->eb.arena, "%s", item->type_name)) != NULL, err);
 
     fields->n = 0;
     for (const struct kl_scope_column *c = item->columns; c < item->columns + item->n_columns; c++) {

@@ -368,9 +368,7 @@ enum kl_rc kl_frame__return(struct kl_frame *f, struct kl_err *err) {
 
     for (size_t i = 0; f->memory != NULL && !routine->returns_set && i < routine->n_variables; i++) {
         bool is_result = i == routine->result || kl_variable_is_trigger_field(&routine->variables[i]);
-        if (is_result && !kl_val_dup(f->memory->caller, &f->values[i], &f->values[i])) {
-            return kl_fail_memory(err);
-        }
+        KL_TRY_ALLOC(!is_result || kl_val_dup(f->memory->caller, &f->values[i], &f->values[i]), err);
     }
     kl_routine_release(f);
     return KL_OK;

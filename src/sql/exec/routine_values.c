@@ -60,9 +60,7 @@ enum kl_rc kl_frame__copy_fields(const struct kl_fields **fields, struct kl_aren
         } else {
             KL_TRY(kl_frame__copy_fields(&field->type.fields, arena, err));
         }
-        if (field->name.ptr == NULL || (is_enum && field->type.labels == NULL)) {
-            return kl_fail_memory(err);
-        }
+        KL_TRY_ALLOC(field->name.ptr != NULL && (!is_enum || field->type.labels != NULL), err);
     }
     *fields = copy;
     return KL_OK;

@@ -142,9 +142,7 @@ enum kl_rc kl__record_decode(
         return fail_corrupt("change", id, err);
     }
     c.last_seq = id + (int64_t)span;
-    if (arena != NULL && (c.tables = KL_ARENA_ARRAY(arena, struct kl__change_table, n + 1)) == NULL) {
-        return kl_fail_memory(err);
-    }
+    KL_TRY_ALLOC(arena == NULL || (c.tables = KL_ARENA_ARRAY(arena, struct kl__change_table, n + 1)) != NULL, err);
     for (; arena != NULL && c.n_tables < n; c.n_tables++) {
         struct kl__change_table *t = &c.tables[c.n_tables];
         t->id = (uint32_t)kl_read_varint(&r);

@@ -268,7 +268,7 @@ static enum kl_rc find_term(
         if (ret->ids != NULL) {
             memcpy(ret->ids, ids.list, ids.n * sizeof(int64_t));
         } else {
-            rc = kl_fail(err, KL_E_TOO_LARGE, "the index search matches too many rows for the query's memory limit");
+            rc = kl_fail_memory(err);
         }
     }
     free(ids.list);

@@ -172,9 +172,7 @@ enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, st
     }
     if ((copy.new_row.ptr == NULL && c->new_row.len > 0) || (copy.old_row.ptr == NULL && c->old_row.len > 0) ||
         (copy.actor.ptr == NULL && c->actor.len > 0)) {
-        kl_fail(err, KL_E_TOO_LARGE, "the changed rows exceed the memory limit of a single write");
-        kl_err_hint(err, "Change fewer rows at a time.");
-        return KL_E_TOO_LARGE;
+        return kl_fail_memory(err);
     }
     w->changes[w->n_changes++] = copy;
     return KL_OK;
@@ -206,10 +204,7 @@ enum kl_rc kl__writer_add_read(struct kl__writer *w, struct kl__shard *s, enum k
             .key = kl_arena_dup(&w->drain, key),
             .value = value.ptr != NULL ? kl_arena_dup(&w->drain, value) : KL_SLICE_NONE};
     }
-    if (k == NULL || k->key.ptr == NULL || (value.ptr != NULL && k->value.ptr == NULL)) {
-        return kl_fail(err, KL_E_TOO_LARGE,
-            "the transaction's read set exceeds its memory limit: too many rows were looked up by key");
-    }
+    KL_TRY_ALLOC(k != NULL && k->key.ptr != NULL && (value.ptr == NULL || k->value.ptr != NULL), err);
     w->read_set = k;
     return KL_OK;
 }

@@ -249,9 +249,7 @@ static enum kl_rc insert_stream_row(struct inserting *in) {
     kl_buf_clear(&d->writer->row);
     KL_TRY(kl_row_encode(d->table->layout, &head, in->vals, &d->writer->row, d->err));
     struct kl_slice bytes = kl_arena_dup(&d->writer->drain, kl_buf_view(&d->writer->row));
-    if (bytes.ptr == NULL || (d->table->n_pk > 0 && key.ptr == NULL)) {
-        return kl_fail_memory(d->err);
-    }
+    KL_TRY_ALLOC(bytes.ptr != NULL && (d->table->n_pk == 0 || key.ptr != NULL), d->err);
     if (!kl__owns_global_data(d->writer->engine)) {
         const struct kl_change change = {.op = KL_CHANGE_INSERT,
             .table = d->table,
@@ -496,9 +494,7 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
         .stream = stream ? KL_ARENA_ARRAY(a, struct kl__stream_row, n + 1) : NULL,
         .deadline_ns = kl_clock_mono_ns() + (int64_t)d->table->options.ttl_seconds * 1000000000,
     };
-    if (in.vals == NULL || in.wide == NULL || (stream && in.stream == NULL)) {
-        return kl_fail_memory(d->err);
-    }
+    KL_TRY_ALLOC(in.vals != NULL && in.wide != NULL && (!stream || in.stream != NULL), d->err);
 
     struct kl__stream_rows rows = {
         d->table, d->scope, in.stream, n, stream && has_user_share(d), &d->cmd->ctx->steps, d->cmd->ctx->session};

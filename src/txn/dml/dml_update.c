@@ -36,12 +36,6 @@ struct matches {
     size_t bytes; /* total size of the rows that are held */
 };
 
-static enum kl_rc fail_too_large(struct kl__dml *d) {
-    kl_fail(d->err, KL_E_TOO_LARGE, "the statement changes more rows than fit in memory");
-    kl_err_hint(d->err, "Change fewer rows at a time.");
-    return KL_E_TOO_LARGE;
-}
-
 /* Returns true if further matches are read only when they are deleted. If the commit needs all values, they are held
  * from the start, so that a statement that is too large fails before it has copied them. */
 static bool postpones_rows(const struct kl__dml *d, const struct matches *m) {
@@ -60,7 +54,7 @@ static enum kl_rc load_match(struct kl__dml *d, struct match *x) {
     }
     KL_TRY(rc);
     x->bytes = kl_arena_dup(&d->writer->scratch, bytes);
-    return x->bytes.ptr != NULL ? KL_OK : fail_too_large(d);
+    return x->bytes.ptr != NULL ? KL_OK : kl_fail_memory(d->err);
 }
 
 /* Appends a row to the matches, copying its bytes to the scratch arena unless it is postponed. */
@@ -71,9 +65,7 @@ static enum kl_rc add_match(
         x->is_postponed = postpones_rows(d, m);
         x->bytes = kl_arena_dup(&d->writer->scratch, x->is_postponed ? KL_SLICE_NONE : bytes);
     }
-    if (x == NULL || x->bytes.ptr == NULL) {
-        return fail_too_large(d);
-    }
+    KL_TRY_ALLOC(x != NULL && x->bytes.ptr != NULL, d->err);
     x->seq = seq;
     x->input = input;
     *m->end = x;
@@ -334,9 +326,7 @@ static enum kl_rc collect_input_rows(struct kl__dml *d, struct matches *m) {
     struct kl__rows_pos pos = {0};
     struct kl__stream_row *stream = NULL;
     size_t n = 0, n_stream = 0;
-    if (list == NULL) {
-        return fail_too_large(d);
-    }
+    KL_TRY_ALLOC(list != NULL, d->err);
     if (d->table->type == KL_TABLE_STREAM) {
         KL_TRY(stream_rows(d, &stream, &n_stream));
     }

@@ -60,13 +60,6 @@ struct kl__keys {
     struct kl_err *postponed; /* owned; an error of an erasure or import that kl__keys_end returns, or NULL */
 };
 
-static enum kl_rc fail_too_large(struct kl__dml *d) {
-    kl_fail(d->err, KL_E_TOO_LARGE,
-        "the rows affected by foreign key checks and actions exceed the statement's memory limit");
-    kl_err_hint(d->err, "Change fewer rows at a time.");
-    return KL_E_TOO_LARGE;
-}
-
 static void append(struct values *list, struct kl__key_value *v) {
     v->next = NULL;
     *(list->last != NULL ? &list->last->next : &list->first) = v;
@@ -120,9 +113,7 @@ static enum kl_rc find_link(
         }
     }
     struct link *l = *ret = KL_ARENA_NEW(&k->arena, struct link);
-    if (l == NULL) {
-        return fail_too_large(d);
-    }
+    KL_TRY_ALLOC(l != NULL, d->err);
     KL_TRY(kl_cat_reference(d->writer->cat, child, key, &l->reference, d->err));
     *(k->last_link != NULL ? &k->last_link->next : &k->links) = l;
     k->last_link = l;
@@ -143,9 +134,7 @@ static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct t
     }
     struct table_links *t = *ret = KL_ARENA_NEW(&k->arena, struct table_links);
     struct link **all = KL_ARENA_ARRAY(&k->arena, struct link *, table->n_foreign_keys + n + 1);
-    if (t == NULL || all == NULL) {
-        return fail_too_large(d);
-    }
+    KL_TRY_ALLOC(t != NULL && all != NULL, d->err);
     *t = (struct table_links){k->tables, table, all, all + table->n_foreign_keys, 0};
     for (size_t i = 0; i < table->n_foreign_keys; i++) {
         KL_TRY(find_link(d, table, &table->foreign_keys[i], &t->parents[i]));
@@ -211,16 +200,14 @@ static enum kl_rc record_value(
     struct kl__dml *d, const struct link *l, struct kl__key_value value, struct values *list) {
     struct kl_arena *arena = &d->keys->arena;
     struct kl__key_value *v = KL_ARENA_NEW(arena, struct kl__key_value);
-    if (v == NULL) {
-        return fail_too_large(d);
-    }
+    KL_TRY_ALLOC(v != NULL, d->err);
     v->from_child = value.from_child;
     v->root_seq = value.root_seq;
     v->input_row = value.input_row;
     v->vals = copy_values(arena, value.vals, l->reference.key->n_cols);
     v->new_vals = value.new_vals != NULL ? copy_values(arena, value.new_vals, l->reference.key->n_cols) : NULL;
     append(list, v);
-    return v->vals != NULL && (v->new_vals != NULL) == (value.new_vals != NULL) ? KL_OK : fail_too_large(d);
+    return v->vals != NULL && (v->new_vals != NULL) == (value.new_vals != NULL) ? KL_OK : kl_fail_memory(d->err);
 }
 
 static bool is_deferred(const struct kl__writer *w, const struct kl_reference *r) {
@@ -358,9 +345,7 @@ struct acting {
 static enum kl_rc record_child(void *ctx, const struct kl__key_value *value, int64_t seq) {
     struct acting *a = ctx;
     struct child_row *row = KL_ARENA_NEW(&a->dml->keys->arena, struct child_row);
-    if (row == NULL) {
-        return fail_too_large(a->dml);
-    }
+    KL_TRY_ALLOC(row != NULL, a->dml->err);
     *row = (struct child_row){.value = value, .seq = seq};
     *a->end = row;
     a->end = &row->next;
@@ -375,9 +360,7 @@ static enum kl_rc bind_expressions(struct acting *a) {
     const struct kl_stored_ctx ctx = {
         .time = a->dml->ev.time, .cat = a->dml->writer->cat, .session = a->dml->cmd->ctx->session};
     a->checks.checks = KL_ARENA_ARRAY(arena, const struct kl_expr *, kl_table_n_conditions(t) + 1);
-    if (a->checks.checks == NULL) {
-        return fail_too_large(a->dml);
-    }
+    KL_TRY_ALLOC(a->checks.checks != NULL, a->dml->err);
     for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
         KL_TRY(kl_sql_bind_constraint(ctx, a->dml->cmd->bound->plan->write, t, i, arena, &e, a->dml->err));
         a->checks.checks[a->checks.n_checks++] = e;
@@ -490,9 +473,7 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     }
     KL_TRY(rc);
     bytes = kl_arena_dup(&d->writer->scratch, bytes);
-    if (row == NULL || bytes.ptr == NULL) {
-        return fail_too_large(d);
-    }
+    KL_TRY_ALLOC(row != NULL && bytes.ptr != NULL, d->err);
     d->keys->root_seq = x->value->root_seq;
     if (action == KL_KEY_CASCADE && x->value->new_vals == NULL) {
         struct kl__erasure_hooks *erasure = d->cmd->ctx->erasure;
@@ -630,9 +611,7 @@ static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, c
         return KL_E_NEEDS_POOL;
     }
     struct kl__deferred_check *c = KL_ARENA_NEW(&w->drain, struct kl__deferred_check);
-    if (c == NULL) {
-        return fail_too_large(d);
-    }
+    KL_TRY_ALLOC(c != NULL, d->err);
     *c = (struct kl__deferred_check){.next = w->deferred.checks,
         .child = r->child->id,
         .key = kl_arena_dup(&w->drain, kl_slice_str(r->key->name)).ptr,
@@ -644,9 +623,7 @@ static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, c
         .n_vals = r->key->n_cols,
         .is_shared = r->child->type == KL_TABLE_SHARED,
         .hidden = hides_value(d, r, v)};
-    if (c->key == NULL || c->user.ptr == NULL || c->value.vals == NULL) {
-        return fail_too_large(d);
-    }
+    KL_TRY_ALLOC(c->key != NULL && c->user.ptr != NULL && c->value.vals != NULL, d->err);
     w->deferred.checks = c;
     return KL_OK;
 }
@@ -662,9 +639,7 @@ static enum kl_rc lock_child(const struct kl__dml *from, struct kl_table *t, int
         .ev = from->ev,
         .err = from->err};
     struct kl_val *row = KL_ARENA_ARRAY(&d.writer->scratch, struct kl_val, t->n_cols + 1);
-    if (row == NULL) {
-        return fail_too_large(&d);
-    }
+    KL_TRY_ALLOC(row != NULL, d.err);
     struct kl_slice bytes;
     struct kl_row_view view;
     KL_TRY(kl__dml_get_row(&d, seq, &bytes));

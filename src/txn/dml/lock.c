@@ -42,10 +42,7 @@ static enum kl_rc defer_lock(struct kl__dml *d, struct kl__lock lock) {
     if (w->n_commit_locks == w->cap_commit_locks) {
         size_t cap = 2 * w->cap_commit_locks + 16;
         struct kl__lock *locks = kl_arena_alloc(&w->drain, cap * sizeof(*locks));
-        if (locks == NULL) {
-            return kl_fail(
-                d->err, KL_E_TOO_LARGE, "the transaction exceeds its memory limit, because it locks too many rows");
-        }
+        KL_TRY_ALLOC(locks != NULL, d->err);
         w->commit_locks =
             w->n_commit_locks > 0 ? memcpy(locks, w->commit_locks, w->n_commit_locks * sizeof(*locks)) : locks;
         w->cap_commit_locks = cap;

@@ -34,12 +34,6 @@ enum kl_rc kl__triggers_begin(const struct kl__dml *d) {
         "this statement cannot fire the AFTER triggers of table %s", d->table->qualified.ptr);
 }
 
-static enum kl_rc fail_too_large(struct kl__dml *d) {
-    kl_fail(d->err, KL_E_TOO_LARGE, "the rows for AFTER triggers exceed the statement's memory limit");
-    kl_err_hint(d->err, "Change fewer rows at a time.");
-    return KL_E_TOO_LARGE;
-}
-
 /* Copies a row, which may be NULL, into the queue. Returns false if the queue is full. */
 static bool copy_row(struct kl__dml *d, const struct kl_val *vals, struct kl_val **ret) {
     struct kl_arena *arena = &d->cmd->triggers->arena;
@@ -74,10 +68,9 @@ static enum kl_rc add_event(struct kl__dml *d, struct kl__trigger_event event, b
 
     struct kl__trigger_event *copy = KL_ARENA_NEW(&queue->arena, struct kl__trigger_event);
     struct kl_val *old_values, *new_values;
-    if (copy == NULL || !copy_row(d, event.row.old_values, &old_values) ||
-        !copy_row(d, event.row.new_values, &new_values)) {
-        return fail_too_large(d);
-    }
+    KL_TRY_ALLOC(copy != NULL && copy_row(d, event.row.old_values, &old_values) &&
+                     copy_row(d, event.row.new_values, &new_values),
+        d->err);
     *copy = event;
     copy->user = d->user;
     copy->input_row = d->cmd->ctx->input_row;

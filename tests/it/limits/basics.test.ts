@@ -466,7 +466,7 @@ describe('size limits', { concurrency: false }, () => {
       'SELECT array_agg(i / 7.0) OVER () FROM generate_series(1, 4000) g(i)',
     ];
     for (const sql of costly) {
-      await ben.fail(sql, 'SQL_EXECUTION_ERROR', /needs more memory than|per-user memory limit|memory budget/);
+      await ben.fail(sql, 'SQL_EXECUTION_ERROR', /needs more memory than|per-user memory limit|its memory limit/);
       assertBounded(sql);
       await ben.ok('SELECT 1');
     }

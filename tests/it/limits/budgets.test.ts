@@ -128,7 +128,7 @@ describe('binding', () => {
     const wire = await connect();
     await wire.rows('SET statement_timeout = 200');
     const endless = nested(40, "(@)::TEXT LIKE ANY (ARRAY['a', 'b'])", 'a');
-    await assert.rejects(wire.rows(`SELECT ${endless} FROM big.t`), /statement timeout|memory budget|too large/);
+    await assert.rejects(wire.rows(`SELECT ${endless} FROM big.t`), /statement timeout|its memory limit|too large/);
     wire.close();
   });
 
@@ -148,7 +148,7 @@ describe('binding', () => {
 
   test('rejects an expression whose shared operands multiply', async () => {
     const sql = `UPDATE big.t SET c = ${nested(40, '(@ BETWEEN SYMMETRIC a AND 2)::INT', 'a')} WHERE TRUE`;
-    await user.fail(sql, undefined, /too large|memory budget/);
+    await user.fail(sql, undefined, /too large|its memory limit/);
   });
 });
 

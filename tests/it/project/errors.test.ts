@@ -371,10 +371,10 @@ const catalog: Record<string, Trigger> = {
     { sql: "UPDATE e.s SET v = 'x' WHERE id = 1", message: /^UPDATE not supported for STREAM tables$/ },
   ],
   TOO_LARGE: [
-    { sql: "SELECT repeat('x', 2000000000)", message: /memory budget|too large/ },
+    { sql: "SELECT repeat('x', 2000000000)", message: /its memory limit|too large/ },
     {
       sql: "SELECT repeat('x', 60000000) || repeat('y', 60000000)",
-      message: /memory budget|too large|max_result_bytes/,
+      message: /its memory limit|too large|max_result_bytes/,
     },
   ],
   COSTLY: [

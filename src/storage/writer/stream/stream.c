@@ -563,9 +563,9 @@ enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slic
     size_t n = 0, count = p != NULL ? p->count : 0;
     struct kl__stream_row *out = KL_ARENA_ARRAY(arena, struct kl__stream_row, count + 1);
     if (out == NULL) {
-        kl_fail(err, KL_E_TOO_LARGE, "stream partition exceeds the memory limit of a statement");
+        const enum kl_rc rc = kl_fail_memory(err);
         kl_err_hint(err, "Lower MAX_BUFFER or TTL_SECONDS of the table.");
-        return KL_E_TOO_LARGE;
+        return rc;
     }
     for (size_t i = 0; i < count; i++) {
         const struct kl__ring_row *r = kl__ring_at(p, i);
