@@ -13,8 +13,8 @@
  *     29   unreleased: the due work that removes deleted data, requests for scrubs, the jobs expire and purge, the time
  *          in a delete mark, the first tombstone of a segment, the table section PURGE_WITHIN, the erasure note of a
  *          row that is gone, the pauses of retention, the activity of guests, the shared prefixes of text indexes,
- *          the table section RETAIN with its due work and start record, the job retention_count, and the cause
- *          retention */
+ *          the table section RETAIN with its due work and start record, the job retention_count, the cause
+ *          retention, and the publisher of a message */
 #include "base/format.h"
 
 #include <stdatomic.h>

@@ -240,6 +240,7 @@ static void finish(struct kl_task *t) {
     r->resume(r);
 }
 
+/* Returns the operation of a PUBLISH or ACK statement. */
 static struct kl_topic_op make_op(const struct kl_plan *plan, const struct kl_session *s, struct kl_topic *t) {
     const struct kl_plan_topic *p = plan->topic;
     struct kl_topic_op op = {.kind = p->upto ? KL_TOPIC_ACK_UPTO : KL_TOPIC_ACK,
@@ -252,7 +253,7 @@ static struct kl_topic_op make_op(const struct kl_plan *plan, const struct kl_se
         .offset = p->offset};
     if (plan->kind == KL_PLAN_PUBLISH) {
         op.kind = KL_TOPIC_PUBLISH;
-        op.user = kl__topic_publisher(s);
+        op.group = kl__topic_publisher(s);
     }
     return op;
 }
@@ -450,6 +451,6 @@ enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *
     KL_TRY(kl__topic_may_use(r->engine, s, kl_slice_str(topic->ns), kl_slice_str(topic->name), err));
     KL_TRY(kl__topic_may_publish(r->engine, s, topic, err));
     const struct kl_topic_op op = {
-        .kind = KL_TOPIC_PUBLISH, .topic = topic, .value = payload, .user = kl__topic_publisher(s)};
+        .kind = KL_TOPIC_PUBLISH, .topic = topic, .value = payload, .group = kl__topic_publisher(s)};
     return kl__topic_add(w, &op, err);
 }

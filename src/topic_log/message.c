@@ -5,7 +5,8 @@
  *     format u8 | operation u8 | payload u8 | varint bytes of earlier messages | varint Unix time in ms | s user
  *     | in format 2: cause u8 | s actor
  *
- * The messages of sources have format 2. All other messages have format 1.
+ * The messages of sources have format 2. So do those that a bound account has published: their cause is 0, and they name
+ * the account as their actor, and also as their user, so that they are erased with it. All others have format 1.
  *
  * The rest depends on the kind of message:
  *
@@ -375,8 +376,9 @@ enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice r
         return KL_OK;
     }
     ret->op = head->op == KL_TOPIC__PUBLISHED ? "publish" : kl_change_op_name((enum kl_change_op)head->op);
-    ret->user = head->user;
-    ret->cause = head->has_cause ? kl_slice_str(kl_cause_name(head->cause)) : KL_SLICE_NONE;
+    const bool has_publisher = head->op == KL_TOPIC__PUBLISHED && head->has_cause;
+    ret->user = has_publisher ? KL_S("") : head->user; /* a worker would act as that user */
+    ret->cause = head->has_cause && !has_publisher ? kl_slice_str(kl_cause_name(head->cause)) : KL_SLICE_NONE;
     ret->actor = head->actor.len > 0 ? head->actor : KL_SLICE_NONE;
     ret->timestamp_ms = head->timestamp_ms;
     if (has_row(head)) {

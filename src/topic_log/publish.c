@@ -7,6 +7,7 @@
  * A source's condition is evaluated by the statement that changes the row, within its step budget, so expensive
  * conditions run in the query pool. The commit evaluates only conditions without a cached result: those added since the
  * statement ran, and those for STREAM rows that expire or are evicted. */
+#include "base/format.h"
 #include "sql/expr/expr.h"
 #include "topic_log/internal.h"
 #include "topic_log/publication.h"
@@ -420,6 +421,10 @@ static void publish_text(
         .at = kl_topic__log(s, op->partition)->bytes,
         .timestamp_ms = now_ms,
         .user = op->user};
+    if (op->group.len > 0 && KL_WRITES(KL_FORMAT_0_4)) {
+        head.user = head.actor = op->group;
+        head.has_cause = true;
+    }
     kl_buf_clear(&p->record);
     kl_topic__encode_text(&p->record, &head, op->key, op->value);
     if (op->origin.len > 0) {

@@ -88,8 +88,9 @@ enum kl_rc kl_publisher_test(
 /* An operation on a topic that is committed together with row changes. kl_publisher_add copies its strings. */
 struct kl_topic_op {
     enum kl_topic_op_kind {
-        KL_TOPIC_PUBLISH, /* publishes a message; uses key and value */
-        KL_TOPIC_ACK,     /* acknowledges one message; uses group, partition and offset */
+        /* publishes a message; uses key and value, and `group` may name the only bound account that receives it */
+        KL_TOPIC_PUBLISH,
+        KL_TOPIC_ACK, /* acknowledges one message; uses group, partition and offset */
         /* acknowledges a consumer's messages up to an offset; uses consumer, group, partition and offset */
         KL_TOPIC_ACK_UPTO,
         /* acknowledges a message that a cursor returned (export.h), unless the group has moved since; uses group,
@@ -181,7 +182,7 @@ struct kl_message {
     const char *op;               /* "insert", "update", "delete" or "publish" */
     const struct kl_table *table; /* the row's table as it was then, or NULL; not sent between nodes */
     struct kl_slice user;         /* user who owns the row; empty if none */
-    struct kl_slice actor;        /* account that wrote the row on behalf of a user; ptr is NULL if none */
+    struct kl_slice actor;        /* account that wrote for a user, or bound publisher; ptr is NULL if none */
     struct kl_slice cause;        /* see kl_cause_name; ptr is NULL if the message does not record a cause */
     struct kl_slice key;          /* ptr is NULL if the message has no key */
     struct kl_slice payload;      /* the row as JSON, or the published value */

@@ -495,7 +495,7 @@ export interface TopicMessage {
   op: string;
   /** The number of times that the message has been delivered to the group, starting at 1. */
   delivery_count: number;
-  /** The account that wrote the row with `EXECUTE AS USER`. */
+  /** The account that wrote the row with `EXECUTE AS USER`, or the bound account that published the message. */
   actor?: string;
   /**
    * Why the row changed: `write`, `retention`, `all_users`, `undo`, `migration` or `restore`. Only the messages of a

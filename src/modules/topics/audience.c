@@ -9,6 +9,10 @@
 /* how long a writer of another Raft group may still use a source that was removed */
 #define REMOVAL_DELAY_MS 60000
 
+bool kl__topic_is_own_group(struct kl_slice group, struct kl_slice account) {
+    return kl_slice_starts_with(group, account) && (group.len == account.len || group.ptr[account.len] == '/');
+}
+
 /* ---- current sources ---- */
 
 /* Every consumer has the privileges of service_role, even if it acts only for some users. */
@@ -173,9 +177,13 @@ static enum kl_audience orphan_audience(const struct kl__audience *a, const stru
 
 enum kl_rc kl__audience_check(
     struct kl__audience *a, const struct kl_message *m, bool *ret_hidden, struct kl_err *err) {
-    /* A bound account can use only its own groups, so the group identifies the messages that it has published. */
-    const bool is_own = m->table == NULL && kl__topic_is_own_group(a->group, m->user);
-    *ret_hidden = m->user.len > 0 && !is_own && !kl_acts_for_user(a->by.acts_for, m->user);
+    const struct kl_slice publisher = kl__message_publisher(m);
+    if (publisher.len > 0) { /* a bound account can use only its own groups */
+        *ret_hidden = !session_of(a->by).acts_for_all && !kl_role_is_admin(a->by.role) &&
+                      !kl__topic_is_own_group(a->group, publisher);
+    } else {
+        *ret_hidden = m->user.len > 0 && !kl_acts_for_user(a->by.acts_for, m->user);
+    }
     if (*ret_hidden || m->exhausted || kl_role_is_admin(a->by.role)) {
         return KL_OK;
     }

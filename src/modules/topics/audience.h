@@ -9,6 +9,11 @@
 enum kl_rc kl__topic_check_sources(
     struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err);
 
+/* Returns the bound account that has published the message, or an empty slice. */
+static inline struct kl_slice kl__message_publisher(const struct kl_message *m) {
+    return m->actor.len > 0 && strcmp(m->op, "publish") == 0 ? m->actor : KL_SLICE_NONE;
+}
+
 /* The state of the checks of one request. The caller sets the first four fields, and zeroes the others. */
 struct kl__audience {
     struct kl_engine *engine;

@@ -94,11 +94,16 @@ static enum kl_rc reject_connector_topic(void *ctx, const struct kl_connector *c
     return KL_E_PERMISSION_DENIED;
 }
 
+struct kl_slice kl__topic_publisher(const struct kl_session *s) {
+    if (s->agent != NULL) {
+        return s->agent->user_role == KL_ROLE_SERVICE && !s->agent->acts_for_all ? s->user : KL_SLICE_NONE;
+    }
+    return s->actor_role == KL_ROLE_SERVICE && !s->acts_for_all ? s->actor : KL_SLICE_NONE;
+}
+
 enum kl_rc kl__topic_may_publish(
     struct kl_engine *e, const struct kl_session *s, const struct kl_topic *t, struct kl_err *err) {
-    bool is_bound =
-        s->agent != NULL ? s->agent->user_role == KL_ROLE_SERVICE && !s->agent->acts_for_all : kl_auth_is_bound(s);
-    if (!is_bound || s->in_definer) {
+    if (kl__topic_publisher(s).len == 0 || s->in_definer) {
         return KL_OK;
     }
     return kl_connectors_each(e->options.store, NULL, reject_connector_topic, (void *)t, err);

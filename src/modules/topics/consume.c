@@ -67,17 +67,6 @@ enum kl_rc kl__topic_may_use(
     return rc;
 }
 
-struct kl_slice kl__topic_publisher(const struct kl_session *s) {
-    if (s->agent != NULL) {
-        return s->agent->user_role == KL_ROLE_SERVICE && !s->agent->acts_for_all ? s->user : KL_SLICE_NONE;
-    }
-    return s->actor_role == KL_ROLE_SERVICE && !s->acts_for_all ? s->actor : KL_SLICE_NONE;
-}
-
-bool kl__topic_is_own_group(struct kl_slice group, struct kl_slice account) {
-    return kl_slice_starts_with(group, account) && (group.len == account.len || group.ptr[account.len] == '/');
-}
-
 enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s, struct kl_slice group,
     struct kl_arena *arena, struct kl_slice *ret_acts_for, struct kl_err *err) {
     KL_TRY(kl__reject_connector_group(e, group, err));
@@ -291,6 +280,7 @@ static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct k
                       .key = m->key.ptr ? kl_arena_dup(&f->texts, m->key) : KL_SLICE_NONE,
                       .value = value,
                       .origin = origin,
+                      .group = kl_arena_dup(&f->texts, kl__message_publisher(m)),
                       .user = kl_arena_dup(&f->texts, m->user)});
     }
     if (f->consume->group.len > 0) {

@@ -4,7 +4,7 @@ enum { TAG_MESSAGE = 1, TAG_WITH_CAUSE = 2 };
 
 enum kl_rc kl__delivery_encode(void *ctx, const struct kl_message *m, struct kl_err *err) {
     struct kl_buf *b = ctx;
-    bool has_cause = m->cause.len > 0;
+    bool has_cause = m->cause.len > 0 || m->actor.len > 0;
     kl_buf_u8(b, has_cause ? TAG_WITH_CAUSE : TAG_MESSAGE);
     kl_buf_varint(b, m->partition);
     kl_buf_varint(b, m->deliveries);
@@ -44,6 +44,7 @@ bool kl__delivery_decode(struct kl_reader *r, struct kl__decoded_message *ret) {
     m.types = kl_read_lstr(r);
     if (tag == TAG_WITH_CAUSE) {
         m.cause = kl_read_lstr(r);
+        m.cause = m.cause.len > 0 ? m.cause : KL_SLICE_NONE;
         m.actor = kl_read_lstr(r);
     }
     r->failed = r->failed || name.failed || name.len == 0;

@@ -56,7 +56,11 @@ test("a tenant's published messages and their dead letters reach only its own gr
   const all = ['statement', 'transaction', 'function', 'everyone'];
   assert.deepEqual(await payloads(globex, 'globex'), ['everyone']);
   assert.deepEqual(await payloads(acme, 'acme/jobs'), all);
-  assert.deepEqual(await payloads(free, 'trusted'), all);
+  const received = await free.objects("CONSUME FROM app.jobs GROUP 'trusted'");
+  assert.deepEqual(
+    received.map((m) => [m.payload, m.user_id, m.actor, m.cause]),
+    all.map((payload) => [payload, null, payload === 'everyone' ? null : 'acme', null]),
+  );
 
   await free.all("NACK app.jobs GROUP 'trusted' OFFSET 0; CONSUME FROM app.jobs GROUP 'trusted'");
   assert.deepEqual(await payloads(globex, 'globex', 'app.jobs_dead'), []);
