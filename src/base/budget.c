@@ -464,7 +464,7 @@ kl_failure kl_fail_memory(struct kl_err *err) {
 
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
     size_t user_limit = c->budget->user_limit;
-    /* A user's subscriptions and connections always hold a little. A retry would only repeat a query that is too large. */
+    /* A user's subscriptions and connections always hold a little, so a query that is too large gets only this far. */
     if (c->refused > user_limit || (!c->by_others && c->refused > user_limit / 8 * 7)) {
         kl_fail(err, KL_E_TOO_LARGE,
             "request exceeds the per-user memory limit of %zu bytes (limits.user_memory_bytes)", user_limit);
@@ -485,7 +485,10 @@ enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
 }
 
 enum kl_rc kl_charge_prefer_error(const struct kl_charge *c, enum kl_rc rc, struct kl_err *err) {
-    return rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0 ? rc : kl_charge_error(c, err);
+    if (rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0) {
+        return rc;
+    }
+    return kl_charge_error(c, err);
 }
 
 /* ---- pressure and metrics ---- */

@@ -101,8 +101,8 @@ kl_failure kl_fail_state(struct kl_err *err, enum kl_rc rc, enum kl_sqlstate sta
 /* Works like kl_fail_at, and also sets the condition. */
 kl_failure kl_fail_state_at(
     struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, int position, const char *fmt, ...) KL_PRINTF(5, 6);
-/* Reports the allocation that an arena or a buffer has just refused. Returns KL_E_MEMORY_LOW, which is retryable, if the
- * system had no memory, and KL_E_TOO_LARGE otherwise. The owner of a charge refines that; see kl_charge_prefer_error. */
+/* Reports the allocation that an arena or a buffer has just refused. Returns the retryable KL_E_MEMORY_LOW if the
+ * system had no memory, and otherwise KL_E_TOO_LARGE, which kl_charge_prefer_error can refine. */
 kl_failure kl_fail_memory(struct kl_err *err);
 /* Sets the mark of err. Call it after kl_fail, which clears the mark. */
 void kl_err_set_mark(struct kl_err *err, enum kl_err_mark mark);

@@ -93,9 +93,7 @@ static enum kl_rc decode_sql(struct kl_reader *r, struct kl_arena *arena, const 
 
 enum kl_rc kl_catalog__domain_decode(struct kl_reader *r, struct kl_arena *arena, const struct kl_domain **ret) {
     struct kl_domain *d = KL_ARENA_NEW(arena, struct kl_domain);
-    if (d == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(d != NULL, NULL);
     d->base = kl_type_decode(r);
     d->not_null = kl_read_u8(r) != 0;
     KL_TRY(decode_sql(r, arena, &d->default_sql));
@@ -105,9 +103,7 @@ enum kl_rc kl_catalog__domain_decode(struct kl_reader *r, struct kl_arena *arena
     }
 
     struct kl_check *checks = KL_ARENA_ARRAY(arena, struct kl_check, n + 1);
-    if (checks == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(checks != NULL, NULL);
     for (; d->n_checks < n; d->n_checks++) {
         KL_TRY(kl_catalog__name_decode(r, arena, &checks[d->n_checks].name));
         KL_TRY(decode_sql(r, arena, &checks[d->n_checks].expr));

@@ -55,9 +55,7 @@ static enum kl_rc encode_part(
     kl_auto_arena arena;
     kl_arena_init(&arena, ARENA_BYTES);
     struct kl_val *values = KL_ARENA_ARRAY(&arena, struct kl_val, t->n_cols + 1);
-    if (values == NULL) {
-        return KL_E_NOMEM;
-    }
+    KL_TRY_ALLOC(values != NULL, NULL);
     for (unsigned i = 0; i < t->n_cols; i++) {
         values[i] = kl_val_null(t->cols[i].type.id);
         if (r != NULL ? !removes(r, &t->cols[i]) : determines_owner(t, &t->cols[i])) {

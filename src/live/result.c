@@ -51,16 +51,13 @@ static void set_current(struct kl_live__result *r, struct kl_live__rows *v, size
 
 /* ---- columns ---- */
 
-/* Copies the columns and their names into one allocation, and makes the names unique. Returns NULL if out of memory. */
+/* Copies the columns and their names into one allocation, and makes the names unique. */
 static struct kl_sink_col *copy_cols(const struct kl_sink_col *cols, size_t n) {
     size_t bytes = n * sizeof(*cols);
     for (size_t i = 0; i < n; i++) {
         bytes += cols[i].name.len + SUFFIX_BYTES;
     }
-    struct kl_sink_col *copy = malloc(bytes + 1);
-    if (!copy) {
-        return NULL;
-    }
+    struct kl_sink_col *copy = kl_xmalloc(bytes + 1);
     char *at = (char *)(copy + n);
     kl_auto_map next_suffix = {0}; /* for each name that is taken, the first suffix that may be free */
     for (size_t i = 0; i < n; i++) {
@@ -82,7 +79,7 @@ static void *copy_memory(const void *from, size_t bytes) {
     return bytes > 0 ? memcpy(kl_xmalloc(bytes), from, bytes) : kl_xmalloc(1);
 }
 
-/* Returns the columns that clients receive for a run with these output columns, or NULL if out of memory. Exactly those
+/* Returns the columns that clients receive for a run with these output columns. Exactly those
  * of the layout's key have KL_COL_PK, because that flag makes a column part of a row's identity. */
 static struct kl_sink_col *client_cols(const struct kl_live_layout *layout, const struct kl_sink_col *output) {
     kl_autofree struct kl_sink_col *cols = kl_xmalloc((layout->n_sent + 1) * sizeof(*cols));
@@ -178,7 +175,6 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
     r->seq_column = layout->has_row_seq ? (int)n - 1 : -1;
     size_t n_cols = layout->n_sent + layout->has_positions;
     struct kl_sink_col *sent = client_cols(layout, cols);
-    KL_TRY_ALLOC(sent != NULL, err);
     if (has_same_schema(r, sent, n_cols)) {
         free(sent);
         return KL_OK;

@@ -145,9 +145,7 @@ static enum kl_rc build_dictionary(struct writer *w, struct kl_err *err) {
 /* Appends w->plain to w->out as a block, and sets *ret_bytes to its size. */
 static enum kl_rc put_block(struct writer *w, size_t *ret_bytes, struct kl_err *err) {
     size_t from = w->out.len, bound = ZSTD_compressBound(w->plain.len);
-    if (w->plain.failed || !kl_buf_reserve(&w->out, bound)) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(!w->plain.failed && kl_buf_reserve(&w->out, bound), err);
     size_t bytes = ZSTD_compress2(w->context, w->out.data + from, bound, w->plain.data, w->plain.len);
     if (ZSTD_isError(bytes)) {
         return kl_fail(err, KL_E_INTERNAL, "cannot compress rows: %s", ZSTD_getErrorName(bytes));

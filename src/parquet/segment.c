@@ -118,9 +118,7 @@ static enum kl_rc decode_cols(struct kl_reader *r, struct kl_arena *arena, struc
         return KL_E_CORRUPT;
     }
     struct kl_segment_col *cols = KL_ARENA_ARRAY(arena, struct kl_segment_col, s->n_cols);
-    if (!cols) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(cols, NULL);
     uint64_t id = 0;
     for (size_t i = 0; i < s->n_cols; i++) {
         uint64_t delta = kl_read_varint(r);
@@ -143,9 +141,7 @@ static enum kl_rc decode_parts(struct kl_reader *r, struct kl_arena *arena, stru
     }
     int64_t *ends = KL_ARENA_ARRAY(arena, int64_t, s->n_groups);
     struct kl_segment_part *parts = KL_ARENA_ARRAY(arena, struct kl_segment_part, s->n_groups + 1);
-    if (!ends || !parts) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(ends && parts, NULL);
     int64_t at = s->first_seq;
     /* the row groups and the footer do not overlap, so their total size cannot exceed the file size */
     uint64_t remaining = s->bytes;

@@ -281,7 +281,7 @@ static void end_batch(struct kl__copy *c, enum kl_rc rc, const struct kl_err *er
     }
     /* A batch that has stopped at an invalid row may lack the parents of valid rows, so those are not rejected. */
     struct kl__rejected_rows *f = &c->refusals;
-    bool is_late = err != NULL && kl__is_row_error(rc) && rc != KL_E_TOO_LARGE; /* that limit applies to the batch */
+    bool is_late = err != NULL && kl__is_row_error(rc, err) && rc != KL_E_TOO_LARGE; /* the limit is on the batch */
     bool is_cut_off = is_late && f->ended && c->run->ctx.input_row == 0;
     if (is_late && !is_cut_off) {
         if (c->run->ctx.input_row != 0) {

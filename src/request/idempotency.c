@@ -134,40 +134,44 @@ static void digest_value(EVP_MD_CTX *md, const struct kl_val *v) {
     kl_buf_deinit(&text);
 }
 
-bool kl__idempotency_request_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]) {
+static EVP_MD_CTX *begin_digest(void) {
     EVP_MD_CTX *md = EVP_MD_CTX_new();
-    bool ok = md != NULL && EVP_DigestInit_ex(md, EVP_sha256(), NULL) == 1;
-    for (size_t i = 0; ok && i < x->n_parts; i++) {
+    KL_MUST(md != NULL && EVP_DigestInit_ex(md, EVP_sha256(), NULL) == 1);
+    return md;
+}
+
+/* Stores the digest, and frees `md`. */
+static void end_digest(EVP_MD_CTX *md, uint8_t ret[KL__DIGEST_BYTES]) {
+    KL_MUST(EVP_DigestFinal_ex(md, ret, NULL) == 1);
+    EVP_MD_CTX_free(md);
+}
+
+void kl__idempotency_request_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]) {
+    EVP_MD_CTX *md = begin_digest();
+    for (size_t i = 0; i < x->n_parts; i++) {
         digest_text(md, x->idempotency_content.len > 0 ? x->idempotency_content : x->parts[i].sql);
         for (size_t k = 0; k < x->parts[i].n_params; k++) {
             digest_value(md, &x->parts[i].params[k]);
         }
     }
-    if (ok && x->transaction_id.len > 0) {
+    if (x->transaction_id.len > 0) {
         digest_text(md, x->transaction_id);
     }
-    if (ok) {
-        digest_text(md, x->session.ns);
-        ok = EVP_DigestFinal_ex(md, ret, NULL) == 1;
-    }
-    EVP_MD_CTX_free(md);
-    return ok;
+    digest_text(md, x->session.ns);
+    end_digest(md, ret);
 }
 
-static bool digest_texts(const struct kl_slice *texts, size_t n, uint8_t ret[KL__DIGEST_BYTES]) {
-    EVP_MD_CTX *md = EVP_MD_CTX_new();
-    bool ok = md != NULL && EVP_DigestInit_ex(md, EVP_sha256(), NULL) == 1;
-    for (size_t i = 0; ok && i < n; i++) {
+static void digest_texts(const struct kl_slice *texts, size_t n, uint8_t ret[KL__DIGEST_BYTES]) {
+    EVP_MD_CTX *md = begin_digest();
+    for (size_t i = 0; i < n; i++) {
         digest_text(md, texts[i]);
     }
-    ok = ok && EVP_DigestFinal_ex(md, ret, NULL) == 1;
-    EVP_MD_CTX_free(md);
-    return ok;
+    end_digest(md, ret);
 }
 
-bool kl__idempotency_key_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]) {
+void kl__idempotency_key_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]) {
     const struct kl_slice texts[] = {x->session.user, x->idempotency_key};
-    return digest_texts(texts, KL_LEN(texts), ret);
+    digest_texts(texts, KL_LEN(texts), ret);
 }
 
 /* ---- records ---- */
@@ -679,10 +683,10 @@ static enum kl_rc first_lookup(struct kl__run *r, struct kl_slice user) {
     struct kl__idempotency *o = KL_ARENA_NEW(r->request->arena, struct kl__idempotency);
     struct kl_slice caller = r->request->session.user;
     struct kl_err err;
-    if (o == NULL || !kl__idempotency_request_digest(r->request, o->response.digest) ||
-        !kl__idempotency_key_digest(r->request, o->name) || !digest_texts(&user, 1, o->claim.digest)) {
-        return kl_fail(r->err, KL_E_NOMEM, "out of memory");
-    }
+    KL_TRY_ALLOC(o != NULL, r->err);
+    kl__idempotency_request_digest(r->request, o->response.digest);
+    kl__idempotency_key_digest(r->request, o->name);
+    digest_texts(&user, 1, o->claim.digest);
     o->user = user;
     o->is_commit = r->request->transaction_id.len > 0;
     o->has_claim = !kl_slice_eq(caller, user) && !kl__is_sharded(r->engine);
@@ -894,10 +898,9 @@ enum kl_rc kl__idempotency_claim(const struct kl__run *r, struct kl_slice user, 
     struct claim c;
     uint8_t name[KL__DIGEST_BYTES], request[KL__DIGEST_BYTES] = {0};
     const struct kl_slice digest[] = {kl_slice((const char *)request, sizeof(request)), user};
-    if (!kl__idempotency_key_digest(r->request, name) || !kl__idempotency_request_digest(r->request, request) ||
-        !digest_texts(digest, KL_LEN(digest), c.record.digest)) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    kl__idempotency_key_digest(r->request, name);
+    kl__idempotency_request_digest(r->request, request);
+    digest_texts(digest, KL_LEN(digest), c.record.digest);
     bool is_sharded = kl__is_sharded(r->engine);
     struct kl_scope scope = kl__user_scope(r->engine, is_sharded ? user : r->request->session.user);
     if (is_sharded && kl_table_is_shared(r->stmts[r->current].bound.plan->table)) {

@@ -52,11 +52,10 @@ enum kl_rc kl__idempotency_after_failure(struct kl__run *r, enum kl_rc rc);
 /* ---- idempotency records, which COPY also uses to store its progress ---- */
 #define KL__DIGEST_BYTES 32
 #define KL__KEY_DIGEST_BYTES 16 /* number of bytes of the key digest that appear in a record's storage key */
-/* Computes the SHA-256 digest of the request's SQL, parameters, transaction ID and namespace. Returns false if out of
- * memory. */
-bool kl__idempotency_request_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]);
-/* Computes the SHA-256 digest of the caller's user ID and the Idempotency-Key. Returns false if out of memory. */
-bool kl__idempotency_key_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]);
+/* Computes the SHA-256 digest of the request's SQL, parameters, transaction ID and namespace. */
+void kl__idempotency_request_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]);
+/* Computes the SHA-256 digest of the caller's user ID and the Idempotency-Key. */
+void kl__idempotency_key_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]);
 /* Appends to `out` a record that holds the current time, the request digest and the response. */
 void kl__idempotency_encode(const uint8_t digest[KL__DIGEST_BYTES], struct kl_slice response, struct kl_buf *out);
 /* Appends a record without a digest or a response, which is kept for keep_us longer than other records. */

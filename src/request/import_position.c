@@ -55,10 +55,8 @@ enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__ru
         kl_err_set_mark(err, KL_MARK_KEY_UNSUPPORTED);
         return KL_E_UNSUPPORTED;
     }
-    if (!kl__idempotency_request_digest(r->request, p->request_digest) ||
-        !kl__idempotency_key_digest(r->request, (uint8_t *)name)) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    kl__idempotency_request_digest(r->request, p->request_digest);
+    kl__idempotency_key_digest(r->request, (uint8_t *)name);
     const struct kl_scope scope = kl_table_scope(t, s->session.user, r->engine->user_shards);
     memcpy(name + KL__KEY_DIGEST_BYTES, &t->id, sizeof(t->id));
     kl_key_pk(&p->key, &scope, KL_IDEMPOTENCY_ID, kl_slice(name, KL__KEY_DIGEST_BYTES + sizeof(t->id)));

@@ -222,9 +222,7 @@ static enum kl_rc remote_file_row(struct exports *x, const struct kl__job_view *
 static enum kl_rc local_file_row(void *ctx, const struct kl__export_file *f) {
     struct exports *x = ctx;
     struct kl_slice job = kl_arena_dup(&x->arena, kl_slice_str(f->job));
-    if (job.ptr == NULL) {
-        return KL_E_NOMEM;
-    }
+    KL_TRY_ALLOC(job.ptr != NULL, NULL);
     kl_map_put(&x->listed, job, x);
     return file_row(x, f);
 }

@@ -113,9 +113,7 @@ enum kl_rc kl_catalog__foreign_keys_decode(struct kl_reader *r, struct kl_table 
         return KL_E_CORRUPT;
     }
     t->foreign_keys = KL_ARENA_ARRAY(&t->arena, struct kl_foreign_key, n + 1);
-    if (!t->foreign_keys) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(t->foreign_keys, NULL);
     for (; t->n_foreign_keys < n; t->n_foreign_keys++) {
         KL_TRY(decode_key(r, &t->arena, &t->foreign_keys[t->n_foreign_keys]));
     }
@@ -124,9 +122,7 @@ enum kl_rc kl_catalog__foreign_keys_decode(struct kl_reader *r, struct kl_table 
         return KL_E_CORRUPT;
     }
     struct kl_qualified *children = KL_ARENA_ARRAY(&t->arena, struct kl_qualified, n + 1);
-    if (!children) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(children, NULL);
     for (t->children = children; t->n_children < n; t->n_children++) {
         KL_TRY(decode_qualified(r, &t->arena, &children[t->n_children]));
     }

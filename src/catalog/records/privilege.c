@@ -53,9 +53,7 @@ enum kl_rc kl_catalog__privileges_decode(struct kl_reader *r, struct kl_table *t
         return KL_E_CORRUPT;
     }
     struct kl_column_grant *columns = KL_ARENA_ARRAY(&t->arena, struct kl_column_grant, n + 1);
-    if (columns == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(columns != NULL, NULL);
     for (size_t i = 0; i < n; i++) {
         columns[i].column_id = kl_read_le32(r);
         decode_masks(r, KL_COLUMN_PRIVILEGES, KL_GRANTEES, columns[i].granted);

@@ -82,9 +82,7 @@ static enum kl_rc decode_inputs(struct kl_reader *r, struct kl_arena *arena, str
         return KL_E_CORRUPT;
     }
     trigger->arguments = KL_ARENA_ARRAY(arena, const char *, trigger->n_arguments + 1);
-    if (trigger->arguments == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(trigger->arguments != NULL, NULL);
     for (size_t i = 0; i < trigger->n_arguments; i++) {
         KL_TRY(decode_text(r, arena, &trigger->arguments[i]));
     }
@@ -98,9 +96,7 @@ enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t) 
         return KL_E_CORRUPT;
     }
     struct kl_trigger *list = KL_ARENA_ARRAY(&t->arena, struct kl_trigger, n);
-    if (list == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(list != NULL, NULL);
     for (struct kl_trigger *trigger = list; trigger < list + n; trigger++) {
         KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->name));
         uint64_t type = kl_read_varint(r);
@@ -118,9 +114,7 @@ enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t) 
         }
         trigger->type = (unsigned)type;
         trigger->column_ids = KL_ARENA_ARRAY(&t->arena, uint32_t, trigger->n_columns + 1);
-        if (trigger->column_ids == NULL) {
-            return KL_E_TOO_LARGE;
-        }
+        KL_TRY_ALLOC(trigger->column_ids != NULL, NULL);
         for (size_t k = 0; k < trigger->n_columns; k++) {
             trigger->column_ids[k] = kl_read_le32(r);
         }
@@ -159,9 +153,7 @@ static enum kl_rc decode_functions(struct kl_functions *list) {
         return KL_E_CORRUPT;
     }
     list->all = KL_ARENA_ARRAY(&list->arena, struct kl_function, list->n);
-    if (list->all == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(list->all != NULL, NULL);
     for (struct kl_function *f = list->all; f < list->all + list->n; f++) {
         KL_TRY(kl_catalog__name_decode(&r, &list->arena, &f->name));
         KL_TRY(decode_text(&r, &list->arena, &f->signature));

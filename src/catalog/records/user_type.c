@@ -47,18 +47,14 @@ enum kl_rc kl_catalog__user_type_decode(struct kl_reader *r, struct kl_arena *ar
         return KL_E_CORRUPT;
     }
     ret->labels = KL_ARENA_ARRAY(arena, const char *, n + 1);
-    if (!ret->labels) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(ret->labels, NULL);
     for (ret->n_labels = 0; ret->n_labels < n; ret->n_labels++) {
         struct kl_slice s = kl_read_lstr(r);
         if (r->failed || s.len > KL_ENUM_LABEL_BYTES || (s.len && memchr(s.ptr, 0, s.len))) {
             return KL_E_CORRUPT;
         }
         ret->labels[ret->n_labels] = kl_arena_dup(arena, s).ptr;
-        if (!ret->labels[ret->n_labels]) {
-            return KL_E_TOO_LARGE;
-        }
+        KL_TRY_ALLOC(ret->labels[ret->n_labels], NULL);
     }
     return KL_OK;
 }
@@ -101,9 +97,7 @@ static enum kl_rc decode_list(struct kl_user_types *list) {
         return KL_E_CORRUPT;
     }
     list->all = KL_ARENA_ARRAY(&list->arena, struct kl_user_type, n);
-    if (!list->all) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(list->all, NULL);
     for (; list->n < n; list->n++) {
         list->all[list->n].id = kl_read_le32(&r);
         KL_TRY(kl_catalog__user_type_decode(&r, &list->arena, &list->all[list->n]));

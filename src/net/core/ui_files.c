@@ -29,9 +29,7 @@ static const char *type_of(const char *path) {
 
 static enum kl_rc compress_file(const char *path, struct kl_slice bytes, struct kl_buf *out, struct kl_err *err) {
     z_stream z = {.next_in = (Bytef *)bytes.ptr, .avail_in = (uInt)bytes.len};
-    if (deflateInit2(&z, 6, Z_DEFLATED, 16 + MAX_WBITS, 8, Z_DEFAULT_STRATEGY) != Z_OK) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_MUST(deflateInit2(&z, 6, Z_DEFLATED, 16 + MAX_WBITS, 8, Z_DEFAULT_STRATEGY) == Z_OK);
     kl_buf_reserve(out, deflateBound(&z, bytes.len));
     z.next_out = (Bytef *)out->data;
     z.avail_out = (uInt)(out->failed ? 0 : out->cap);

@@ -561,7 +561,7 @@ void kl_net__stream_read(struct kl_net__request *r) {
     struct kl_net__stream_reader *d = s->reader = KL_ARENA_NEW(&r->arena, struct kl_net__stream_reader);
     bool is_head = !kl_net__wants_body(r);
     if (!d) {
-        kl_net__respond_error(r, 500, "internal_error", "out of memory");
+        kl_net__respond_failure(r, kl_fail_memory(&r->exec.err), &r->exec.err);
         return;
     }
     d->request = r;

@@ -500,7 +500,7 @@ void kl_net__stream_write(struct kl_net__request *r) {
     const struct kl_slice method = r->head.method;
     struct kl_net__stream_write *w = kl_net__stream_of(r)->write = KL_ARENA_NEW(&r->arena, struct kl_net__stream_write);
     if (!w) {
-        kl_net__respond_error(r, 500, "internal_error", "out of memory");
+        kl_net__respond_failure(r, kl_fail_memory(&r->exec.err), &r->exec.err);
         return;
     }
     struct kl_durable_write *x = &w->write;

@@ -121,9 +121,7 @@ static enum kl_rc search(struct kl__run *r) {
     const struct kl_exec *x = r->request;
     struct kl_engine *e = r->engine;
     uint8_t name[KL__DIGEST_BYTES];
-    if (!kl__idempotency_key_digest(x, name)) {
-        return kl_fail(r->err, KL_E_NOMEM, "out of memory");
-    }
+    kl__idempotency_key_digest(x, name);
     kl_buf_lstr(&request, x->transaction_id);
     kl_buf_lstr(&request, x->session.actor);
     kl_buf_lstr(&request, x->session.user);

@@ -194,9 +194,7 @@ static enum kl_rc sample_end(const struct kl_step *step, const struct kl_access_
     unsigned n = 0, hits = 0;
     ev.row = row;
     ev.sets = &ev.joins->sets;
-    if (row == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(row != NULL, NULL);
     KL_TRY(opener->open(opener, step, path, &ev, &source, &ignored));
     source->n_first = step->n_slots;
     enum kl_rc rc = KL_OK;
@@ -278,9 +276,7 @@ static enum kl_rc run_list_query(const struct kl_nested_run *run, const struct k
     const struct kl_select *query = run->query;
     struct kl_eval ev = *outer;
     struct kl_val *vals = KL_ARENA_ARRAY(ev.arena, struct kl_val, query->n_output);
-    if (vals == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(vals != NULL, NULL);
     for (size_t i = 0; i < query->n_output; i++) {
         const struct kl_expr *e = query->output[i];
         if (e->flags & (KL_EXPR_QUERY | KL_EXPR_VOLATILE)) {

@@ -75,9 +75,7 @@ static enum kl_rc add_row(struct kl_sets *s, struct kl_set *set, size_t *cap, co
     }
     KL_GROW(set->rows, *cap, (set->n + 1) * set->width + 1);
     for (size_t i = 0; i < set->width; i++) {
-        if (!kl_val_dup(&s->arena, &row[i], &set->rows[set->n * set->width + i])) {
-            return KL_E_TOO_LARGE;
-        }
+        KL_TRY_ALLOC(kl_val_dup(&s->arena, &row[i], &set->rows[set->n * set->width + i]), NULL);
         s->bytes += sizeof(*row) + kl_val_borrowed(&row[i]);
     }
     set->n++;

@@ -78,9 +78,7 @@ enum kl_rc kl_sql__string(const struct kl_tok *t, struct kl_arena *arena, struct
         return KL_OK;
     }
     char *buf = kl_arena_alloc(arena, body.len + 1), *out = buf;
-    if (!buf) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(buf, NULL);
     const char *p = body.ptr, *end = p + body.len;
     while (p < end) {
         if (*p == '\\' && escapes) {
@@ -151,9 +149,7 @@ enum kl_rc kl_sql__bytes(struct kl_slice hex, struct kl_arena *arena, struct kl_
         return KL_E_INVALID_SQL;
     }
     char *out = kl_arena_alloc(arena, hex.len / 2 + 1);
-    if (!out) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(out, NULL);
     for (size_t i = 0; i < hex.len; i += 2) {
         int hi = kl_hex_value(hex.ptr[i]), lo = kl_hex_value(hex.ptr[i + 1]);
         if (hi < 0 || lo < 0) {

@@ -31,7 +31,7 @@ static enum kl_rc budget_error(struct kl_sql_budget *b, struct kl_err *err) {
     case KL_E_TOO_LARGE:
         return kl_fail_memory(err);
     case KL_E_MEMORY_LOW:
-        return kl_fail(err, b->rc, "the server has too little memory left for this statement; try again later");
+        return kl_fail(err, b->rc, "the server has too little free memory; try again later");
     default:
         return kl_deadline_fail(b->rc, err);
     }

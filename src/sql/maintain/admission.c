@@ -87,9 +87,7 @@ static enum kl_rc make_row(
     const struct kl_table_use *t, const struct kl_policy_filter *f, struct kl_eval *ev, struct kl_err *err) {
     const struct kl_table *table = t->step->table;
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, table->n_cols);
-    if (row == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(row != NULL, NULL);
     for (size_t i = 0; i < f->n_cols; i++) {
         int16_t col = f->cols[i];
         const struct kl_expr *value;

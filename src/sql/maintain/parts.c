@@ -186,9 +186,7 @@ static enum kl_rc prepare_part_query(
     *ret = *sel;
     ret->n_output += n_keys;
     ret->output = KL_ARENA_ARRAY(arena, const struct kl_expr *, ret->n_output + 1);
-    if (steps == NULL || ret->output == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(steps != NULL && ret->output != NULL, NULL);
     for (size_t i = 0; i < ret->n_output; i++) {
         ret->output[i] = i < n_keys ? sel->order[i].expr : sel->output[i - n_keys];
     }
@@ -217,9 +215,7 @@ static enum kl_rc evaluate_part(
     size_t n_slots = query->steps->n_slots, bytes = n_slots * sizeof(struct kl_val);
     const struct kl_materialized outer = {.first = kl_arena_calloc(u->ev->arena, 1, sizeof(*outer.first) + bytes)};
     struct kl_step_run *first = kl_joins__step(u->ev->joins, query->steps);
-    if (outer.first == NULL || first == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(outer.first != NULL && first != NULL, NULL);
     kl_maintain__decode(part->block, outer.first->vals, n_slots);
     const struct kl_totals_key key = {m->divided, outer.first->vals, n_slots};
 
@@ -322,9 +318,7 @@ static enum kl_rc prepare_outer_query(
     struct kl_step *step = KL_ARENA_NEW(arena, struct kl_step);
     int16_t *slots = KL_ARENA_ARRAY(arena, int16_t, n_slots);
     const struct kl_expr **output = KL_ARENA_ARRAY(arena, const struct kl_expr *, p->n_outer_keys + n_slots);
-    if (step == NULL || slots == NULL || output == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(step != NULL && slots != NULL && output != NULL, NULL);
     *step = *first;
     step->slots = slots;
     step->n_slots = n_slots;
@@ -366,9 +360,7 @@ static enum kl_rc read_parts(struct kl_update *u, uint64_t n_spare, struct kl_er
     KL_TRY(prepare_outer_query(p, u->ev->arena, &query, err));
     struct kl_step_run *first = kl_joins__step(u->ev->joins, query.steps);
     const struct kl_select_limits limits = {.top_n_range = KL_ARENA_NEW(u->ev->arena, struct kl_range_values)};
-    if (first == NULL || limits.top_n_range == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(first != NULL && limits.top_n_range != NULL, NULL);
     first->top_n_range = limits.top_n_range;
     u->io->is_rebuilt = u->io->has_new_reads = true;
 

@@ -102,9 +102,7 @@ static enum kl_rc add_version(struct kl_update *u, const struct kl_step *step, c
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     struct kl_val *slots = KL_ARENA_ARRAY(ev->arena, struct kl_val, step->n_slots + 1);
     bool is_visible;
-    if (slots == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(slots != NULL, NULL);
     KL_TRY(kl_maintain__read_version(step, row, ev, slots, &is_visible, err));
     bool fits = !is_visible || kl_materialized_add(to, slots, step->n_slots, 0);
     kl_arena_rewind(ev->arena, mark);
@@ -298,9 +296,7 @@ static bool prepare_grouping(struct merger *x) {
 /* Groups and merges the join with `rows` in place of its last table, or the whole join if `rows` is NULL. */
 static enum kl_rc merge_rows(struct merger *x, const struct kl_materialized *rows, int sign, struct kl_err *err) {
     struct kl_step_run *last = kl_joins__step(x->ev->joins, &x->select->steps[x->select->n_steps - 1]);
-    if (last == NULL) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(last != NULL, NULL);
     x->sign = sign;
     last->substitute = rows;
     enum kl_rc rc = kl_joins__run_steps(&x->grouping, x->ev->outer_params != NULL, x->ev, &x->sink, NULL, err);
@@ -311,9 +307,7 @@ static enum kl_rc merge_rows(struct merger *x, const struct kl_materialized *row
 /* Brings the groups up to date. The join runs at least once, because that records its reads. */
 static enum kl_rc update_groups(struct kl_update *u, struct merger *x, bool is_new, struct kl_err *err) {
     const struct kl_select *sel = x->select;
-    if (!prepare_grouping(x)) {
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY_ALLOC(prepare_grouping(x), NULL);
     if (!is_new && !other_tables_changed(u, sel)) {
         const struct kl_step_delta *delta;
         KL_TRY(find_delta(u, &sel->steps[sel->n_steps - 1], x->ev, &delta, err));

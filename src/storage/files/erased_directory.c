@@ -148,9 +148,7 @@ static enum kl_rc add_if_namesake(void *ctx, const struct kl_user *u) {
     }
     n.scope.user = kl_arena_dup(&d->arena, u->id);
     n.path = kl_arena_printf(&d->arena, "%s", path.data);
-    if (n.scope.user.ptr == NULL || n.path == NULL) {
-        return KL_E_NOMEM;
-    }
+    KL_TRY_ALLOC(n.scope.user.ptr != NULL && n.path != NULL, NULL);
     KL_GROW(d->namesakes, d->cap_namesakes, d->n_namesakes + 1);
     d->namesakes[d->n_namesakes++] = n;
     return KL_OK;

@@ -232,9 +232,7 @@ static enum kl_rc renumber_row(
     char *at = (char *)body.ptr - head.len;
     if (at < row->ptr) {
         at = kl_arena_alloc(arena, head.len + body.len);
-        if (at == NULL) {
-            return KL_E_TOO_LARGE;
-        }
+        KL_TRY_ALLOC(at != NULL, NULL);
         memcpy(at + head.len, body.ptr, body.len);
     }
     memcpy(at, head.ptr, head.len);

@@ -354,7 +354,7 @@ static enum kl_rc insert_with_savepoint(struct inserting *in, const struct kl_va
     if (host != NULL && (p->write->before_insert != NULL || d->after_insert != NULL || p->uses & KL_USES_STATEMENTS)) {
         KL_TRY(host->begin_block(host, d->err));
         enum kl_rc rc = insert_input_row(in, input, r);
-        KL_TRY(host->end_block(host, !kl__is_row_error(rc), d->err));
+        KL_TRY(host->end_block(host, !kl__is_row_error(rc, d->err), d->err));
         return rc;
     }
 
@@ -362,7 +362,7 @@ static enum kl_rc insert_with_savepoint(struct inserting *in, const struct kl_va
     size_t changes = d->writer->n_changes, stream = in->n_stream;
     kl_batch_save_point(d->shard->batch);
     enum kl_rc rc = insert_input_row(in, input, r);
-    if (kl__is_row_error(rc)) {
+    if (kl__is_row_error(rc, d->err)) {
         kl_batch_rollback(d->shard->batch);
         d->writer->n_changes = changes;
         in->n_stream = stream;
@@ -383,7 +383,7 @@ static enum kl_rc try_input_row(struct inserting *in, const struct kl_val *input
         enum kl_rc rc = insert_with_savepoint(in, input, r);
         d->cmd->ctx->input_row = 0;
         outcome->has_found_parents |= rc == KL_OK && !outcome->awaits_parent;
-        if (!kl__is_row_error(rc)) {
+        if (!kl__is_row_error(rc, d->err)) {
             return rc;
         }
     }

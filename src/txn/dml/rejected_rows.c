@@ -40,9 +40,9 @@ void kl__rejected_rows_begin_attempt(struct kl__rejected_rows *f) {
     }
 }
 
-bool kl__is_row_error(enum kl_rc rc) {
+bool kl__is_row_error(enum kl_rc rc, const struct kl_err *err) {
     return rc == KL_E_CONSTRAINT || rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC ||
-           rc == KL_E_TOO_LARGE;
+           (rc == KL_E_TOO_LARGE && err->mark != KL_MARK_MEMORY);
 }
 
 bool kl__rejected_rows_add(struct kl__rejected_rows *f, size_t row, struct kl_err *err) {

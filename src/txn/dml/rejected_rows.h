@@ -40,8 +40,8 @@ void kl__rejected_rows_reset(struct kl__rejected_rows *f, size_t n_rows, size_t 
 void kl__rejected_rows_deinit(struct kl__rejected_rows *f);
 /* Forgets the rows that the previous attempt has rejected, except for confirmed late errors. */
 void kl__rejected_rows_begin_attempt(struct kl__rejected_rows *f);
-/* Returns true if the values of a row can cause this error. */
-bool kl__is_row_error(enum kl_rc rc);
+/* Returns true if the values of a row can cause this error. A lack of memory can be due to other rows or requests. */
+bool kl__is_row_error(enum kl_rc rc, const struct kl_err *err);
 /* Adds a row with a copy of its error, and clears *err. Returns false if it exceeds the maximum. */
 bool kl__rejected_rows_add(struct kl__rejected_rows *f, size_t row, struct kl_err *err);
 /* Stores a copy of a late error, unless the row already has one. */

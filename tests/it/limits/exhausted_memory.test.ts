@@ -119,3 +119,16 @@ test('the values that a write computes are charged', async () => {
   });
   await eve.ok(sql);
 });
+
+test('COPY does not skip a valid row for which there is no memory', async () => {
+  await root.ok(`CREATE USER TABLE checked (id INT PRIMARY KEY, body TEXT CHECK (repeat(body, ${4 * MIB}) <> ''))`);
+  const sql = encodeURIComponent('COPY checked FROM STDIN WITH (FORMAT csv, ON_ERROR ignore)');
+  const headers = { authorization: `Bearer ${eve.token}` };
+  const copy = () => fetch(`${server.url}/v1/api/copy?sql=${sql}`, { method: 'POST', headers, body: '1,x\n' });
+  await withoutMemory(async () => {
+    const response = await copy();
+    assert.equal(response.status, 503, await response.text());
+  });
+  assert.equal((await copy()).status, 200);
+  assert.deepEqual(await eve.rows('SELECT body FROM checked'), [['x']]);
+});

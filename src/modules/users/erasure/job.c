@@ -254,9 +254,7 @@ static enum kl_rc apply_record(struct kl__cmd *c, struct kl__writer *w, struct k
 /* Counts the user's rows, files and exports in x->record. The caller frees x->digest. */
 static enum kl_rc count_all(struct kl__erase *x, struct kl_err *err) {
     x->digest = EVP_MD_CTX_new();
-    if (x->digest == NULL || EVP_DigestInit_ex(x->digest, EVP_sha256(), NULL) != 1) {
-        return kl_fail(err, KL_E_NOMEM, "out of memory");
-    }
+    KL_MUST(x->digest != NULL && EVP_DigestInit_ex(x->digest, EVP_sha256(), NULL) == 1);
     KL_TRY(each_key(x, KL_CF_ROW, count_row, err));
     KL_TRY(each_key(x, KL_CF_SEG, count_segment, err));
     KL_TRY(each_indexed_table(x, count_uploads, err));
