@@ -5,8 +5,8 @@
  *     format u8 | operation u8 | payload u8 | varint bytes of earlier messages | varint Unix time in ms | s user
  *     | in format 2: cause u8 | s actor
  *
- * The messages of sources have format 2. So do those that a bound account has published: their cause is 0, and they name
- * the account as their actor, and also as their user, so that they are erased with it. All others have format 1.
+ * The messages of sources have format 2. So do those that a bound account has published: their cause is 0, and they
+ * name the account as their actor, and also as their user, so that they are erased with it. All others have format 1.
  *
  * The rest depends on the kind of message:
  *

@@ -23,7 +23,9 @@ const QUERIES: Record<string, string> = {
 
 let server: Server, ana: Client, agent: Agent, wire: Wire, socket: Socket;
 before(async () => {
-  server = await Server.start({ config: { ...supabaseConfig, 'supabase.user_sql': true, 'limits.user_memory_bytes': 8 << 20 } });
+  server = await Server.start({
+    config: { ...supabaseConfig, 'supabase.user_sql': true, 'limits.user_memory_bytes': 8 << 20 },
+  });
   await server.root().all(
     `CREATE TABLE notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
      ${Object.entries(QUERIES)
