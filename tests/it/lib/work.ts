@@ -11,7 +11,7 @@ interface Report {
 export interface Work {
   /** The steps of each kind of thread, such as `loop`, `writer`, `writer-match` or `query`. */
   threads: Record<string, number>;
-  /** The steps of all threads. A step takes about a nanosecond. */
+  /** The steps of all threads but `cache`, which no request waits for. A step takes about a nanosecond. */
   steps: number;
   /** The steps of the event loops and writers, for which other users wait. */
   sharedSteps: number;
@@ -33,6 +33,9 @@ export async function workOf(server: Server, action: () => Promise<unknown>): Pr
     for (const { name, steps, keys } of reports.flatMap(({ threads }) => threads)) {
       const kind = name.replace(/-?\d+/g, '');
       work.threads[kind] = (work.threads[kind] ?? 0) + sign * steps;
+      if (kind === 'cache') {
+        continue; // It loads the tables that earlier statements have read, for seconds on a busy machine.
+      }
       work.steps += sign * steps;
       work.sharedSteps += ['loop', 'writer'].includes(kind) ? sign * steps : 0;
       work.keys += sign * keys;
