@@ -64,6 +64,12 @@ const intervals = {
   'PT10.000000001S': '00:00:10',
 };
 
+test('Temporal can read a negative duration that was stored as text or JSON', async (t) => {
+  const client = await connect(t);
+  const [row] = await client.sql<object>`SELECT ${span}::TEXT AS text, ${{ span }}::JSONB ->> 'span' AS json`;
+  assert.deepEqual(row, { text: String(span), json: String(span) });
+});
+
 test('each class has the meaning of its SQL type', async (t) => {
   const client = await connect(t);
   const cases: [unknown, string, string][] = [

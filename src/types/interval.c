@@ -434,8 +434,13 @@ static enum kl_rc parse_interval(struct kl_slice s, uint32_t modifier, struct kl
     struct kl_slice t = kl_slice_trim(s);
     struct cursor c = {.p = t.ptr, .end = t.ptr + t.len, .fields = kl_types__interval_fields(modifier)};
     struct kl_interval iv = {0};
-    bool iso = t.len > 0 && (t.ptr[0] == 'P' || t.ptr[0] == 'p');
+    const bool is_negated = kl_slice_starts_with(t, KL_S("-P")); /* the form of ISO 8601-2, which Temporal writes */
+    c.p += is_negated;
+    bool iso = t.len > 0 && (*c.p == 'P' || *c.p == 'p');
     int rc = iso ? parse_iso(&c, &iv) : parse_words(&c, &iv);
+    if (rc == FINE && is_negated && !negate(&iv)) {
+        rc = RANGE;
+    }
     if (rc == RANGE) {
         struct kl_slice cut = kl_utf8_cut(s, 100);
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_INTERVAL_FIELD_OVERFLOW,

@@ -36,6 +36,7 @@ static void test_notations(void **state) {
         {"1 year 2 decades", "21 years"},
         {"0", "00:00:00"},
         {"P1Y2M3DT4H5M6.5S", "1 year 2 mons 3 days 04:05:06.5"},
+        {"-P1M2DT3H", "-1 mons -2 days -03:00:00"},
         {"PT15M", "00:15:00"},
         {"P2W", "14 days"},
         {"P-1DT-2H", "-1 days -02:00:00"},

@@ -40,9 +40,7 @@ export function formatTemporal(value: unknown): string | undefined {
     return undefined;
   }
   // In every calendar, the string has the ISO date, followed by an annotation such as `[u-ca=hebrew]`.
-  const text = String(name === 'ZonedDateTime' ? (value as { toInstant(): unknown }).toInstant() : value)
+  return String(name === 'ZonedDateTime' ? (value as { toInstant(): unknown }).toInstant() : value)
     .replace(/\[.*/, '')
     .replace(/(\.\d{6})\d+/, '$1');
-  // PostgreSQL rejects a sign before a duration, so -P1DT2H becomes P-1DT-2H.
-  return text.startsWith('-P') ? text.slice(1).replace(/[\d.]+/g, '-$&') : text;
 }

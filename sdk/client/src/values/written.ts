@@ -16,10 +16,9 @@ function toMicrosOfDay(value: unknown): number | undefined {
 
 /** Converts a duration from `formatTemporal` to the server's format, such as `1 year 2 mons 3 days 04:05:06.7`. */
 function toInterval(text: string): string | undefined {
-  const isNegative = text.includes('-');
-  const hasMixedSigns = isNegative && /[A-Z]\d/.test(text);
-  const match = DURATION.exec(text.replaceAll('-', ''));
-  if (!match || hasMixedSigns) {
+  const isNegative = text.startsWith('-');
+  const match = DURATION.exec(isNegative ? text.slice(1) : text);
+  if (!match) {
     return undefined;
   }
   const [years, months, weeks, days, hours, minutes, seconds] = match.slice(1, 8).map((digits) => Number(digits ?? 0));
