@@ -448,7 +448,8 @@ size_t kl_charge_limit(const struct kl_charge *c) {
 
 thread_local enum kl_base__refusal kl_base__last_refusal;
 
-static constexpr char TOO_LARGE_HINT[] = "Process fewer rows or smaller values at a time.";
+static constexpr char TOO_LARGE_HINT[] =
+    "Process fewer rows or smaller values at a time, or raise limits.user_memory_bytes.";
 
 kl_failure kl_fail_memory(struct kl_err *err) {
     if (kl_base__last_refusal == KL_BASE__NO_SYSTEM_MEMORY) {
@@ -478,10 +479,13 @@ enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
         kl_err_hint(err, "Try again later, or fetch fewer rows at a time.");
         return KL_E_OVERLOADED;
     }
-    return kl_fail(err, KL_E_OVERLOADED,
-        "your concurrent requests exceed the per-user memory limit of %zu bytes (limits.user_memory_bytes); "
-        "read their responses, or try again later",
+    kl_fail(err, KL_E_OVERLOADED,
+        "your requests, transactions and subscriptions together exceed the per-user memory limit of %zu bytes "
+        "(limits.user_memory_bytes)",
         user_limit);
+    kl_err_hint(
+        err, "Try again when other work has ended and its responses are read, or process fewer rows at a time.");
+    return KL_E_OVERLOADED;
 }
 
 enum kl_rc kl_charge_prefer_error(const struct kl_charge *c, enum kl_rc rc, struct kl_err *err) {

@@ -227,7 +227,10 @@ static bool is_retryable(const json_t *message) {
 static enum kl_rc read_error(struct kl_watch *live, struct kl_err *err) {
     const char *code = json_string_value(json_object_get(live->message, "code"));
     const char *message = json_string_value(json_object_get(live->message, "message"));
-    return kl_fail(err, KL_E_EXEC, "%s: %s", code ? code : "error", message ? message : "no reason given");
+    const char *hint = json_string_value(json_object_get(live->message, "hint"));
+    kl_fail(err, KL_E_EXEC, "%s: %s", code ? code : "error", message ? message : "no reason given");
+    kl_err_hint(err, "%s", hint ? hint : "");
+    return KL_E_EXEC;
 }
 
 /* Parses one server message, and sets *ret_event if it produces an event in *ret. Messages of unknown types or for

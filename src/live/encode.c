@@ -490,7 +490,7 @@ const char *kl_live_sqlstate(const char *code) {
     static const char *const states[][2] = {{"UNAUTHORIZED", "42501"}, {"AUTH_REQUIRED", "28000"},
         {"TOKEN_EXPIRED", "28000"}, {"NOT_FOUND", "42P01"}, {"UNSUPPORTED", "0A000"}, {"INVALID_SQL", "42601"},
         {"RATE_LIMIT_EXCEEDED", "53400"}, {"WRONG_GROUP", "57P03"}, {"CLUSTER_UNAVAILABLE", "57P03"},
-        {"INTERNAL_ERROR", "XX000"}};
+        {"INTERNAL_ERROR", "XX000"}, {"SUBSCRIPTION_FAILED", "55000"}, {"SCHEMA_CHANGED", "55000"}};
     for (size_t i = 0; i < KL_LEN(states); i++) {
         if (strcmp(code, states[i][0]) == 0) {
             return states[i][1];

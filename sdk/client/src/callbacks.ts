@@ -65,11 +65,13 @@ function toQuery(sql: string, options: LiveEventsOptions): LiveQuery {
   };
 }
 
-const toErrorEvent = (id: string, { code, message }: KalamError): SubscriptionErrorEvent => ({
+const toErrorEvent = (id: string, { code, message, sqlstate, hint }: KalamError): SubscriptionErrorEvent => ({
   type: 'error',
   subscription_id: id,
   code,
   message,
+  sqlstate,
+  hint,
 });
 
 /**

@@ -23,6 +23,8 @@ export type ChangeTypeRaw = 'insert' | 'update' | 'delete';
 export interface SubscriptionErrorEvent extends Event<'error'> {
   code: string;
   message: string;
+  sqlstate?: string;
+  hint?: string;
 }
 
 /** A message of a subscription. Its rows consist of `KalamCellValue` cells. */

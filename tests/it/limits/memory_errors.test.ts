@@ -9,7 +9,10 @@ import { test } from '../lib/test.js';
 import { fieldsOf, query, run, sync, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
-const EXPECTED = { sqlstate: '54000', hint: 'Process fewer rows or smaller values at a time.' };
+const EXPECTED = {
+  sqlstate: '54000',
+  hint: 'Process fewer rows or smaller values at a time, or raise limits.user_memory_bytes.',
+};
 
 // Each query exhausts another part of the executor, and would return one small row.
 const WIDE = 'repeat(body, 20000) || id';
@@ -74,3 +77,11 @@ for (const [name, sql] of Object.entries(QUERIES)) {
     assert.ok(text.includes(EXPECTED.hint), text);
   });
 }
+
+test('a filter that fails on a changed row is not reported as a protocol violation', async () => {
+  socket.subscribe('filter', "SELECT id FROM notes WHERE length(repeat('x', id)) < 0");
+  await socket.find((m) => m.subscription_id === 'filter' && m.type === 'subscription_ack');
+  await ana.ok("INSERT INTO notes VALUES (40000000, '')");
+  const { sqlstate } = await socket.find((m) => m.subscription_id === 'filter' && m.type === 'error');
+  assert.equal(sqlstate, '55000');
+});

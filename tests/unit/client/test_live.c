@@ -143,7 +143,7 @@ static bool scripted_server(int fd, const char *request, const char *body) {
         (long long)from);
     send_text(fd, text);
     send_text(fd, "{\"type\":\"error\",\"subscription_id\":\"s1\",\"code\":\"SCHEMA_CHANGED\","
-                  "\"message\":\"gone\"}");
+                  "\"message\":\"gone\",\"hint\":\"Subscribe again.\"}");
     while (read_frame(fd, text, sizeof(text)) >= 0) {
     }
     return false;
@@ -195,6 +195,7 @@ static void subscription_lifecycle(void **state) {
     assert_string_equal(json_string_value(json_object_get(json_array_get(e.old_values, 0), "id")), "200");
     assert_int_equal(kl_watch_next(live, PATIENCE_MS, &e, &err), KL_E_EXEC);
     assert_non_null(strstr(err.msg, "SCHEMA_CHANGED"));
+    assert_string_equal(err.hint, "Subscribe again.");
     kl_watch_free(live);
     kl_client_free(client);
     fake_stop(&server);
