@@ -38,6 +38,9 @@ void kl_live__rerun_join(struct kl_live__sub *s);
 void kl_live__rerun_replace(struct kl_live__sub *s, struct kl_live__query *q);
 /* Sends the whole result to a subscription in state BEHIND, if its output queue has space. */
 void kl_live__rerun_catch_up(struct kl_live__sub *s);
+/* Returns a time that is later than the monotonic clock, and than the thread's previous result. A clock can show the
+ * same time twice, which would let a confirmation count for a later request. */
+int64_t kl_live__unique_time_ns(void);
 /* Returns true if the subscription has sent every change that the writer threads had reported at the monotonic time
  * `since_ns`. Otherwise, its client is woken when that may have changed. */
 bool kl_live__rerun_has_sent(struct kl_live__sub *s, int64_t since_ns);

@@ -276,6 +276,12 @@ static void deliver_notices(struct kl_task *t) {
     kl_live__hub_end(h);
 }
 
+int64_t kl_live__unique_time_ns(void) {
+    static thread_local int64_t previous_ns;
+    previous_ns = KL_MAX(previous_ns, kl_clock_mono_ns()) + 1;
+    return previous_ns;
+}
+
 bool kl_live__rerun_has_sent(struct kl_live__sub *s, int64_t since_ns) {
     struct kl_live__member *m = s->member;
     if (m->confirmed_ns >= since_ns) {
@@ -284,7 +290,7 @@ bool kl_live__rerun_has_sent(struct kl_live__sub *s, int64_t since_ns) {
 
     /* The writer threads have posted their earlier invalidations to the same mailbox, so the task follows them. */
     if (m->asked_ns == 0) {
-        m->asked_ns = kl_clock_mono_ns();
+        m->asked_ns = kl_live__unique_time_ns();
         kl_loop_post(m->host->hub->loop, &m->confirm);
     }
     return false;

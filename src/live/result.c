@@ -79,8 +79,8 @@ static void *copy_memory(const void *from, size_t bytes) {
     return bytes > 0 ? memcpy(kl_xmalloc(bytes), from, bytes) : kl_xmalloc(1);
 }
 
-/* Returns the columns that clients receive for a run with these output columns. Exactly those
- * of the layout's key have KL_COL_PK, because that flag makes a column part of a row's identity. */
+/* Returns the columns that clients receive for a run with these output columns. Exactly those of the layout's key have
+ * KL_COL_PK, because that flag makes a column part of a row's identity. */
 static struct kl_sink_col *client_cols(const struct kl_live_layout *layout, const struct kl_sink_col *output) {
     kl_autofree struct kl_sink_col *cols = kl_xmalloc((layout->n_sent + 1) * sizeof(*cols));
     for (size_t i = 0; i < layout->n_sent; i++) {

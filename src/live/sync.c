@@ -149,7 +149,7 @@ static void run_reply(struct kl_task *t) {
         return;
     }
     y->replied = true;
-    y->replied_ns = kl_clock_mono_ns();
+    y->replied_ns = kl_live__unique_time_ns();
     kl_live__hub_begin(h);
     kl_live__hub_wake(h, y->client);
     kl_live__hub_end(h);

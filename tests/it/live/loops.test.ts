@@ -234,6 +234,7 @@ async function assertEarly(send: (body: string) => Promise<unknown>, copy: Copy,
   for (let i = 100; i < 200; i++) {
     await send(`quick ${i}`.padEnd(padding));
     await copy.socket!.sync();
+    assert.ok(String(copy.snapshot()).includes(`quick ${i}`), `message ${i} was not sent before the sync`);
   }
   await assertCurrent([copy]);
 }
