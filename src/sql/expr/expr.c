@@ -418,14 +418,19 @@ enum kl_rc kl_expr__no_operator(
 
 /* ---- evaluating ---- */
 
+/* Charges steps on the rare paths of kl_expr_eval. If it were inlined, every call would look up the thread's meter. */
+[[gnu::noinline]] static enum kl_rc charge_rarely(struct kl_eval *ev, uint64_t n, struct kl_err *err) {
+    return kl_eval_charge(ev, n, err);
+}
+
 enum kl_rc kl_expr_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     if (e->size > LARGE_SIZE) {
-        KL_TRY(kl_eval_charge(ev, (uint64_t)e->size * NODE_STEPS, err));
+        KL_TRY(charge_rarely(ev, (uint64_t)e->size * NODE_STEPS, err));
     }
     KL_TRY(e->eval(e, ev, ret, err));
 
     /* The executor obtains every key and argument here, and then compares, hashes or copies it. */
-    return ret->len < LONG_VALUE_BYTES ? KL_OK : kl_eval_charge(ev, kl_val_read_steps(ret), err);
+    return ret->len < LONG_VALUE_BYTES ? KL_OK : charge_rarely(ev, kl_val_read_steps(ret), err);
 }
 
 enum kl_rc kl_expr_test_row(const struct kl_expr *e, struct kl_eval *ev, bool *ret, struct kl_err *err) {
