@@ -1,7 +1,8 @@
 // Tests migrations and table locks whose tables have rows or writers in another group. Ann is in group 1.
 import assert from 'node:assert/strict';
 import { after, before, type TestContext } from 'node:test';
-import { appliedCommits, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
+import { adjustableClock } from '../lib/clock.js';
+import { addGroup, appliedCommits, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { Links } from '../lib/links.js';
 import { shardOf } from '../lib/moves.js';
@@ -14,9 +15,11 @@ const UNAVAILABLE = /group 1 is unavailable/;
 
 describe('migrations in two groups', { concurrency: false }, () => {
   const links = new Links();
+  const clock = adjustableClock();
   let cluster: Sharded, zero: Server, one: Server, root: Client, ann: Client, bob: Client;
   before(async () => {
-    cluster = await startGroups([1, 1], { 'execution.row_lock_idle_ms': 120_000 }, {}, links);
+    cluster = await startGroups([1], { 'execution.row_lock_idle_ms': 120_000 }, { env: clock.env }, links);
+    await addGroup(cluster, 1, { env: clock.env });
     [[zero], [one]] = cluster.groups;
     root = zero.root();
     [ann, bob] = [await one.createUser('ann', 'dba'), await zero.createUser('bob', 'dba')];
@@ -54,8 +57,10 @@ describe('migrations in two groups', { concurrency: false }, () => {
   test('the number of dropped columns does not multiply the commits of another group', async () => {
     const columns = Array.from({ length: 20 }, (_, i) => `c${i}`);
     await root.ok(`CREATE USER TABLE wide (id INT PRIMARY KEY, ${columns.map((name) => `${name} INT`)})`);
+    await clock.advance({ seconds: 2 }, cluster); // runs the background work of the earlier statements
     const before = await appliedCommits(one);
     await root.all(`BEGIN; ${columns.map((name) => `ALTER TABLE wide DROP ${name}`).join(';')}; COMMIT`);
+    await clock.advance({ seconds: 2 }, cluster); // Each scan of the table for dropped values ends with a commit.
     const commits = (await appliedCommits(one)) - before;
     assert.ok(commits <= 10, `${commits} commits`);
   });

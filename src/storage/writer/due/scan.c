@@ -113,6 +113,7 @@ void kl__due_on_catalog_change(struct kl_engine *e, const struct kl_cat *before,
 }
 
 void kl__due_on_feed_entry(struct kl_engine *e, struct kl_batch *entry) {
+    kl_auto_map requested = {0}; /* a migration's entry has a record for each of its statements */
     kl__scrub_on_feed_entry(e, entry);
     for (size_t i = 0, n = kl_batch_count(entry); i < n; i++) {
         struct kl_op op;
@@ -133,7 +134,8 @@ void kl__due_on_feed_entry(struct kl_engine *e, struct kl_batch *entry) {
         struct kl_table *before = kl_cat_table_by_id(cat, id), *after;
         if ((before == NULL || before->type == KL_TABLE_USER) &&
             kl_table_decode(id, op.value, &after, &(struct kl_err){0}) == KL_OK) {
-            if (after->type == KL_TABLE_USER && changes_due_times(before, after)) {
+            if (after->type == KL_TABLE_USER && changes_due_times(before, after) &&
+                kl_map_put(&requested, kl_slice(&id, sizeof(id)), e) == NULL) {
                 request_scan(e, entry, id);
             }
             kl_table_unref(after);
