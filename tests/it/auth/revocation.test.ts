@@ -642,19 +642,27 @@ test('no connection receives a row that is written after its user lost access', 
       }
     }),
   );
-  await settle(server);
+
+  // The jump would end a channel that has not applied its new claims yet. A delivery makes it notice them, and the next
+  // one follows its new subscriptions.
+  const kept = all.filter((cell) => cell.keeps);
+  const expected = namesOf(kept);
+  const deliverToKept = async (text: string) => {
+    await Promise.all(kept.map((cell) => cell.opened.write(text)));
+    await eventually(async () => assert.deepEqual(withText(text), expected));
+    await settle(server);
+  };
+  await deliverToKept('second-row');
+  await deliverToKept('third-row');
   clock.jump(GRACE);
   await settle(server);
   assert.deepEqual(withText('early-row'), []);
   await Promise.all(all.map((cell) => cell.opened.write('late-row')));
-
-  const expected = namesOf(all.filter((cell) => cell.keeps));
   await eventually(async () => assert.deepEqual(withText('late-row'), expected));
 
   // A forbidden row could arrive after the permitted ones, so wait for one more delivery to each of those.
   await settle(server);
-  await Promise.all(all.filter((cell) => cell.keeps).map((cell) => cell.opened.write('last-row')));
-  await eventually(async () => assert.deepEqual(withText('last-row'), expected));
+  await deliverToKept('last-row');
   assert.deepEqual([withText('early-row'), withText('late-row')], [[], expected]);
 });
 
