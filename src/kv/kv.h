@@ -86,7 +86,9 @@ struct kl_scope {
 };
 #define KL_USER_ID_MAX 128
 #define KL_KEY_PREFIX_MAX (2 + 1 + 1 + KL_USER_ID_MAX + 4)
-#define KL_PK_MAX 1024 /* maximum size of an encoded primary key, in bytes */
+/* The maximum size of an encoded primary key or index entry, in bytes. It holds what PostgreSQL can index without
+ * compression. */
+#define KL_PK_MAX 2816
 /* A fixed-size buffer for building a key, usually on the stack. */
 struct kl_key {
     uint16_t len;

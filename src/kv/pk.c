@@ -19,6 +19,7 @@
  * every value. The encoding of the leading columns is therefore a prefix of the encoding of all columns.
  *
  * These are pure functions that can be called from any thread. */
+#include "base/format.h"
 #include "kv/key_decode.h"
 
 static void put_float(struct kl_buf *out, double value) {
@@ -105,16 +106,21 @@ static void put_value(struct kl_buf *out, const struct kl_val *v) {
 /* The differences between primary keys and index entries: error wording, size limit and NULL handling. */
 struct key_kind {
     const char *name, *type_error;
-    size_t max;
-    bool nulls; /* values may be NULL, and each starts with a tag byte */
+    size_t suffix_bytes; /* the space that follows the values in the key */
+    bool nulls;          /* values may be NULL, and each starts with a tag byte */
 };
-static const struct key_kind primary_key = {"primary key", "cannot be part of a primary key", KL_PK_MAX, false};
-static const struct key_kind index_entry = {"index entry", "cannot be indexed", KL_PK_MAX - sizeof(int64_t), true};
+static const struct key_kind primary_key = {"primary key", "cannot be part of a primary key", 0, false};
+static const struct key_kind index_entry = {"index entry", "cannot be indexed", sizeof(int64_t), true};
 
 enum { TAG_VALUE = 1, TAG_NULL = 2 };
 
+static size_t max_bytes(const struct key_kind *p) {
+    constexpr size_t max_of_format_28 = 1024;
+    return (KL_WRITES(KL_FORMAT_0_4) ? KL_PK_MAX : max_of_format_28) - p->suffix_bytes;
+}
+
 static enum kl_rc too_long(const struct key_kind *p, struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "%s is too long: the limit is %zu bytes", p->name, p->max);
+    return kl_fail(err, KL_E_TOO_LARGE, "%s is too long: the limit is %zu bytes", p->name, max_bytes(p));
 }
 
 static enum kl_rc check_type(const struct key_kind *p, const struct kl_val *v, struct kl_err *err) {
@@ -139,7 +145,7 @@ static enum kl_rc encode_value(
     }
     KL_TRY(check_type(p, v, err));
     /* Check the length first, so that a huge string does not grow the buffer only to be rejected. */
-    if (kl_type_is_varlen(v->type) && v->len > p->max) {
+    if (kl_type_is_varlen(v->type) && v->len > max_bytes(p)) {
         return too_long(p, err);
     }
     if (has_any_scale) {
@@ -158,7 +164,7 @@ static enum kl_rc encode_value(
 static enum kl_rc explain_failed_buffer(
     const struct key_kind *p, const struct kl_val *vals, size_t n, uint32_t any_scale, struct kl_err *err) {
     char storage[KL_PK_MAX + 1];
-    struct kl_buf key = kl_buf_on(storage, p->max + 1);
+    struct kl_buf key = kl_buf_on(storage, max_bytes(p) + 1);
     for (size_t i = 0; i < n; i++, any_scale >>= 1) {
         KL_TRY(encode_value(p, &vals[i], any_scale & 1, &key, err));
     }
@@ -176,7 +182,7 @@ static enum kl_rc encode_values(const struct key_kind *p, const struct kl_val *v
         if (rc == KL_OK && out->failed) {
             rc = explain_failed_buffer(p, vals, n, any_scale, err);
         }
-        if (rc == KL_OK && out->len - start > p->max) {
+        if (rc == KL_OK && out->len - start > max_bytes(p)) {
             rc = too_long(p, err);
         }
     }

@@ -104,7 +104,7 @@ static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_pl
     }
     enum kl_rc rc = kl_agent_reject(s, "creating an index that could reject long values for all users", err);
     kl_err_hint(err,
-        "Index only numbers, times, UUIDs, enums or VARCHAR(n) with n up to 250. For longer text, specify USING text.");
+        "Index only numbers, times, UUIDs, enums or VARCHAR(n) with n up to 700. For longer text, specify USING text.");
     return rc;
 }
 

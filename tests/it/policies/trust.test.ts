@@ -227,7 +227,7 @@ test('durations are rounded under a policy', async () => {
 
 test("an agent's DDL does not make other users' writes fail", async () => {
   await root.all(`CREATE TYPE t.mood AS ENUM ('calm'); CREATE USER TABLE t.notes
-    (id INT PRIMARY KEY, body TEXT, data BYTEA, a VARCHAR(250), b VARCHAR(250), u UUID, mood t.mood)`);
+    (id INT PRIMARY KEY, body TEXT, data BYTEA, a VARCHAR(700), b VARCHAR(700), u UUID, mood t.mood)`);
   const agent = await Agent.create(backend, 'builder', "SCOPE = 'read, define'");
   for (const columns of ['(body)', '(id, data)', '(a, b)']) {
     assert.match(await agent.fails('define', { sql: `CREATE INDEX ON t.notes ${columns}` }), /reject long values/);
