@@ -41,6 +41,11 @@ enum kl_rc kl_agent_require_scope(
     const struct kl_session *s, enum kl_agent_scope scope, const char *action, struct kl_err *err);
 /* Returns KL_E_SCOPE if the session belongs to an agent, and otherwise KL_OK. Used for actions that no scope allows. */
 enum kl_rc kl_agent_reject(const struct kl_session *s, const char *action, struct kl_err *err);
+/* Returns true if the session's token is restricted to one namespace, and no exemption of kl_agent_reaches applies. */
+bool kl_agent_is_restricted(const struct kl_session *s);
+/* Returns KL_E_PERMISSION_DENIED if a restricted token must not read the table, because it is a system table whose rows
+ * describe the user's activity in all namespaces. */
+enum kl_rc kl_agent_need_system_table(const struct kl_session *s, const struct kl_table *t, struct kl_err *err);
 /* Returns false if the session's token is restricted to another namespace. The system namespaces, policies and SECURITY
  * DEFINER functions are exempt. `ns` must be resolved (kl_cat_resolve_namespace). */
 bool kl_agent_reaches(const struct kl_session *s, struct kl_slice ns);

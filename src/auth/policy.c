@@ -109,7 +109,7 @@ bool kl_auth_may_truncate(const struct kl_session *s, const struct kl_table *t) 
 }
 
 bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t) {
-    if (!kl_agent_reaches(s, kl_slice_str(t->ns))) {
+    if (!kl_agent_reaches(s, kl_slice_str(t->ns)) || kl_agent_need_system_table(s, t, NULL) != KL_OK) {
         return false;
     }
     return kl_auth_has_policy_filter(s, t) || kl_auth_may_read(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;

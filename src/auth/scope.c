@@ -1,6 +1,7 @@
 /* Names of agent token scopes, and the errors for missing scopes. The functions are stateless and may be called from
  * any thread. */
 #include "auth/agent.h"
+#include "catalog/system_ids.h"
 
 /* indexed by bit position in enum kl_agent_scope */
 static const char *const names[] = {"read", "write", "write:shared", "define", "topic"};
@@ -70,9 +71,30 @@ enum kl_rc kl_agent_reject(const struct kl_session *s, const char *action, struc
     return KL_E_SCOPE;
 }
 
+bool kl_agent_is_restricted(const struct kl_session *s) {
+    return s->agent != NULL && s->agent->only_ns[0] != '\0' && !s->in_definer && !s->in_policy;
+}
+
 bool kl_agent_reaches(const struct kl_session *s, struct kl_slice ns) {
-    return s->agent == NULL || s->agent->only_ns[0] == '\0' || s->in_definer || s->in_policy ||
-           kl_slice_ieq_str(ns, s->agent->only_ns) || kl_namespace_is_system(ns);
+    return !kl_agent_is_restricted(s) || kl_slice_ieq_str(ns, s->agent->only_ns) || kl_namespace_is_system(ns);
+}
+
+/* Returns true for the tables of the namespace `system` that show a restricted token only its own calls, and the rows
+ * of its namespace. */
+static bool is_filtered_by_namespace(uint32_t relation) {
+    return relation == KL_SYS_NAMESPACES || relation == KL_SYS_POLICIES || relation == KL_SYS_CALLS ||
+           relation == KL_SYS_CHANGES || relation == KL_SYS_STREAMS || relation == KL_SYS_USER_STATS ||
+           relation == KL_SYS_QUOTAS;
+}
+
+enum kl_rc kl_agent_need_system_table(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
+    if (!kl_agent_is_restricted(s) || strcmp(t->ns, "system") != 0 || is_filtered_by_namespace(t->id)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for table %s: token \"%s\" can access only namespace %s",
+        t->qualified.ptr, s->agent->name, s->agent->only_ns);
+    kl_err_hint(err, "Query this table with the user's login, or with a token without NAMESPACE.");
+    return KL_E_PERMISSION_DENIED;
 }
 
 enum kl_rc kl_agent_need_namespace(const struct kl_session *s, struct kl_slice ns, struct kl_err *err) {

@@ -5,7 +5,8 @@
 static enum kl_rc put_stream(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
     struct kl__sys *r = ctx;
     (void)err;
-    if (!kl__durable_has_ended(s, kl_clock_wall_us())) {
+    if (!kl__durable_has_ended(s, kl_clock_wall_us()) &&
+        kl__durable_check_namespace(r->session, path, s, NULL) == KL_OK) {
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(path));
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->content_type));
         kl__sys_i64(r, (int64_t)s->tail.bytes);

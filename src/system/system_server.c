@@ -1,5 +1,6 @@
 /* Generates the system tables that describe the running server, such as its users, subscriptions, audit log, jobs,
  * transactions, settings and log file. Also dispatches to the files that generate related tables. */
+#include "auth/agent.h"
 #include "catalog/system_ids.h"
 #include "catalog/tag_map.h"
 #include "modules/agents/call_log.h"
@@ -237,6 +238,12 @@ static enum kl_rc log_row(void *ctx, const struct kl_log_line *l) {
     return kl__sys_rc(r);
 }
 
+static enum kl_rc put_calls(struct kl__sys *r, struct kl_err *err) {
+    const struct kl_session *s = r->session;
+    const struct kl__call_filter of = {s->user, kl_agent_is_restricted(s) ? s->agent->id : NULL};
+    return kl__calls_each(r->engine, of, NULL, kl__sys_copy_row, r, err);
+}
+
 enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
     struct kl_engine *e = r->engine;
     switch (relation) {
@@ -245,7 +252,7 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
                    ? e->options.listener.live_rows(e->options.listener.ctx, live_row, r, err)
                    : KL_OK;
     case KL_SYS_CALLS:
-        return kl__calls_each(e, r->session->user, NULL, kl__sys_copy_row, r, err);
+        return put_calls(r, err);
     case KL_SYS_JOBS:
         return kl__jobs_each(e->jobs, job_row, r);
     case KL_SYS_CHANGES:

@@ -442,7 +442,7 @@ enum kl_rc kl__sys_user_stats_row(
 static enum kl_rc put_partitions(struct kl__sys *r, struct kl_slice user, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         struct kl_table *t = kl_cat_table_at(r->cat, i);
-        if (t->type == KL_TABLE_USER) {
+        if (t->type == KL_TABLE_USER && kl_auth_may_query(r->session, t)) {
             const struct kl_scope scope = kl_table_scope(t, user, r->engine->user_shards);
             KL_TRY(kl__sys_user_stats_row(r, t, &scope, err));
         }

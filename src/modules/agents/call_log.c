@@ -318,9 +318,9 @@ static enum kl_rc visit_call(const struct kl__logged_call *c, kl__visit_values *
     return visit(ctx, row, err);
 }
 
-enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_snapshot *snap, kl__visit_values *visit,
-    void *ctx, struct kl_err *err) {
-    const struct kl_scope scope = kl__user_scope(e, user);
+enum kl_rc kl__calls_each(struct kl_engine *e, struct kl__call_filter of, struct kl_snapshot *snap,
+    kl__visit_values *visit, void *ctx, struct kl_err *err) {
+    const struct kl_scope scope = kl__user_scope(e, of.user);
     struct kl_key prefix, first;
     kl_auto_iter *it = kl_iter_new(
         e->options.store, &(struct kl_iter_options){
@@ -330,7 +330,9 @@ enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_s
     for (; kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__logged_call c;
         KL_TRY(kl__call_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &c, err));
-        KL_TRY(visit_call(&c, visit, ctx, err));
+        if (of.token_id == NULL || kl_slice_eq_str(c.token_id, of.token_id)) {
+            KL_TRY(visit_call(&c, visit, ctx, err));
+        }
     }
     return kl_iter_status(it, err);
 }

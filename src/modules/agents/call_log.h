@@ -22,6 +22,11 @@ struct kl__logged_call {
     /* if nonzero, this record is a placeholder for that many calls that were dropped because the log was full */
     uint64_t dropped;
 };
+/* The calls of a user, or of one of the user's tokens. */
+struct kl__call_filter {
+    struct kl_slice user;
+    const char *token_id; /* NULL selects all tokens */
+};
 /* Appends the call's record to `out`, truncating long strings. The id is not included. */
 void kl__call_encode(const struct kl__logged_call *c, struct kl_buf *out);
 /* Decodes the record of the call with this id. The strings in *ret point into `record`. Returns KL_E_CORRUPT if the
@@ -53,9 +58,9 @@ extern const struct kl_peer_source kl__call_peer_source;
 enum kl_rc kl__call_restore(
     struct kl_slice user, const struct kl_op *record, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 
-/* Calls `visit` for each of the user's rows in system.calls, oldest first. `snap` may be NULL to read the latest
+/* Calls `visit` for each selected row of system.calls, oldest first. `snap` may be NULL to read the latest
  * state. */
-enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_snapshot *snap, kl__visit_values *visit,
-    void *ctx, struct kl_err *err);
+enum kl_rc kl__calls_each(struct kl_engine *e, struct kl__call_filter of, struct kl_snapshot *snap,
+    kl__visit_values *visit, void *ctx, struct kl_err *err);
 
 #endif

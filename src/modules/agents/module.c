@@ -25,7 +25,7 @@ static enum kl__verified verify_call(const struct kl_op *record, struct kl_arena
 }
 
 static enum kl_rc export_calls(struct kl__user_export *to, struct kl_err *err) {
-    return kl__calls_each(to->engine, to->user, to->snap, to->add_row, to, err);
+    return kl__calls_each(to->engine, (struct kl__call_filter){.user = to->user}, to->snap, to->add_row, to, err);
 }
 
 const struct kl__module kl__agents_module = {

@@ -90,6 +90,10 @@ enum kl_rc kl__durable_walk(const struct kl__durable_scope *in, const struct kl_
 int64_t kl__durable_end_us(const struct kl_durable_stream *s);
 /* Returns true if the stream is deleted or has expired. */
 bool kl__durable_has_ended(const struct kl_durable_stream *s, int64_t now_us);
+/* Returns KL_E_PERMISSION_DENIED if the session's token is restricted to a namespace, unless the path begins with that
+ * namespace, or the token has written the whole stream. `session` may be NULL. */
+enum kl_rc kl__durable_check_namespace(
+    const struct kl_session *session, const char *path, const struct kl_durable_stream *s, struct kl_err *err);
 /* Looks up a stream on behalf of a client. Unlike kl__durable_get, returns KL_E_STREAM_REJECTED and sets *ret_refusal
  * if the stream is missing, deleted or expired. */
 enum kl_rc kl__durable_find(const struct kl__durable_scope *in, const char *path, struct kl_durable_stream *ret,

@@ -6,6 +6,7 @@
  *
  * An expired stream immediately becomes invisible to clients. Its records are deleted when its path is reused, or by
  * the due list. */
+#include "auth/agent.h"
 #include "modules/durable/internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/user_records.h"
@@ -31,6 +32,24 @@ int64_t kl__durable_end_us(const struct kl_durable_stream *s) {
 bool kl__durable_has_ended(const struct kl_durable_stream *s, int64_t now_us) {
     int64_t end_us = kl__durable_end_us(s);
     return s->deleted || (end_us != 0 && now_us >= end_us);
+}
+
+enum kl_rc kl__durable_check_namespace(
+    const struct kl_session *session, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
+    if (session == NULL || !kl_agent_is_restricted(session) || strcmp(session->agent->id, s->agent) == 0) {
+        return KL_OK;
+    }
+    const bool is_into = kl_durable_is_into(path);
+    const char *name = is_into ? path + strlen(KL_DURABLE_INTO) : path;
+    const size_t len = strcspn(name, is_into ? "./" : "/");
+    if (name[len] == (is_into ? '.' : '/') && kl_slice_ieq_str(kl_slice(name, len), session->agent->only_ns)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED,
+        "permission denied for stream \"%s\": token \"%s\" can access only namespace %s", path, session->agent->name,
+        session->agent->only_ns);
+    kl_err_hint(err, "To share a stream with this token, begin its path with %s/.", session->agent->only_ns);
+    return KL_E_PERMISSION_DENIED;
 }
 
 enum kl_rc kl__durable_find(const struct kl__durable_scope *in, const char *path, struct kl_durable_stream *ret,

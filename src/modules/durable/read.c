@@ -71,6 +71,7 @@ bool kl__durable_is_near_tail(const struct kl_durable_stream *s, struct kl_durab
 static enum kl_rc find_stream(const struct kl__durable_scope *in, struct kl_durable_read *x, struct kl_err *err) {
     const struct kl_durable_stream *s = &x->stream;
     KL_TRY(kl__durable_find(in, x->path, &x->stream, &x->refusal, err));
+    KL_TRY(kl__durable_check_namespace(x->session, x->path, s, err));
     x->refusal = KL_DURABLE_MISSING;
     if (x->writer.len > 0 &&
         (s->shared_seq == 0 || (s->closed && kl_clock_wall_us() - s->used_us > SHARED_LINGER_US))) {

@@ -215,6 +215,7 @@ static enum kl_rc begin_fork(struct write_state *w) {
     enum kl_rc rc = kl__durable_find(&w->in, x->source, &source, &x->refusal, w->err);
     x->refusal = x->refusal == KL_DURABLE_GONE ? KL_DURABLE_CONFLICT : x->refusal;
     KL_TRY(rc);
+    KL_TRY(kl__durable_check_namespace(x->session, x->source, &source, w->err));
     if (x->content_type[0] != '\0' && !is_same_type(x->content_type, source.content_type)) {
         return REFUSE(w, CONFLICT, "a fork must have the Content-Type of its source, %s", source.content_type);
     }
@@ -285,6 +286,9 @@ static enum kl_rc create_stream(struct write_state *w) {
     enum kl_rc rc = kl__durable_get(&w->in, x->path, s, w->err);
     KL_TRY(kl_ignore_missing(rc));
     bool is_live = rc == KL_OK && !kl__durable_has_ended(s, w->now_us);
+    if (is_live) {
+        KL_TRY(kl__durable_check_namespace(x->session, x->path, s, w->err));
+    }
     if (is_live && !x->restart) {
         KL_TRY(check_delegation(w));
         const char *difference = find_difference(x, s);
@@ -370,6 +374,7 @@ static enum kl_rc append_to_stream(struct write_state *w) {
     struct kl_durable_stream *s = w->stream;
     bool has_producer = x->producer.id.len > 0, is_new = false;
     KL_TRY(kl__durable_find(&w->in, x->path, s, &x->refusal, w->err));
+    KL_TRY(kl__durable_check_namespace(x->session, x->path, s, w->err));
     if (x->id != 0 && x->id != s->id) {
         return REFUSE(w, RESTARTED, "stream \"%s\" was restarted by another writer", x->path);
     }

@@ -316,7 +316,8 @@ enum kl_rc kl_sql__readable_table(
         return KL_OK;
     }
     enum kl_role role = kl_auth_role_for_table(ctx->session, *ret);
-    return ctx->live ? may_subscribe(role, *ret, err) : kl_auth_may_read(role, *ret, err);
+    KL_TRY(ctx->live ? may_subscribe(role, *ret, err) : kl_auth_may_read(role, *ret, err));
+    return kl_agent_need_system_table(ctx->session, *ret, err);
 }
 
 /* ---- columns ---- */
