@@ -99,6 +99,22 @@ static enum kl_rc check_replacement(struct kl__ddl *d, const struct kl_table *ol
     return KL_OK;
 }
 
+/* Raises a notice if users will be unable to read the view. */
+static void note_missing_invoker(struct kl__ddl *d) {
+    const struct kl_table *t;
+    for (size_t i = 0;
+         d->def.options.lacks_invoker && (t = kl_plan_next_table(d->stmt->bound.plan->query, &i)) != NULL;) {
+        if (t->type != KL_TABLE_USER && kl_table_has_row_security(t)) {
+            kl__ddl_add_notice(d, kl_arena_printf(d->run->request->arena,
+                                      "Users cannot read this view, because table %s has policies. To apply them to "
+                                      "each reader, run ALTER "
+                                      "VIEW %.*s.%.*s SET (security_invoker = true)",
+                                      t->qualified.ptr, KL_FMT(d->def.ns), KL_FMT(d->def.name)));
+            return;
+        }
+    }
+}
+
 /* Stores the view d->def in the draft catalog, and checks that it can be read. */
 static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
@@ -128,6 +144,7 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     kl_bound_release(&bound);
     kl__ddl_set_message(d, "View %.*s.%.*s created successfully", KL_FMT(d->def.ns), KL_FMT(d->def.name));
     kl__ddl_add_notice(d, p->notice);
+    note_missing_invoker(d);
     return kl__ddl_audit(d, old != NULL ? "replaced" : "");
 }
 

@@ -248,3 +248,23 @@ test('a watch keeps the namespace of its token when a view or a function is repl
     assert.match(denied.text, /token "watcher" can access only namespace home/);
   }
 });
+
+test('CREATE VIEW names security_invoker if users will be unable to read the view', async () => {
+  await root.all(`CREATE TABLE c.polls (id INT PRIMARY KEY); CREATE POLICY everyone ON c.polls USING (true);
+    CREATE USER TABLE c.letters (id INT PRIMARY KEY);
+    CREATE POLICY small ON c.letters AS RESTRICTIVE FOR SELECT USING (id < 10)`);
+  for (const query of ['SELECT id FROM c.polls', 'SELECT id FROM c.letters WHERE id IN (SELECT id FROM c.polls)']) {
+    assert.match(await root.message(`CREATE OR REPLACE VIEW c.polled AS ${query}`), /Notice: .*security_invoker/);
+    await ann.fail('SELECT * FROM c.polled', DENIED);
+    assert.doesNotMatch(
+      await root.message(`CREATE OR REPLACE VIEW c.polled WITH (security_invoker) AS ${query}`),
+      /Notice/,
+    );
+  }
+
+  assert.doesNotMatch(await root.message('CREATE VIEW c.mail AS SELECT id FROM c.letters'), /Notice/);
+  await ann.ok('INSERT INTO c.letters VALUES (1), (11)');
+  await backend.ok('INSERT INTO c.letters VALUES (2)');
+  assert.deepEqual(await ann.rows('SELECT id FROM c.mail'), [[1]]);
+  assert.deepEqual(await ann.rows('SELECT max(id) FROM c.mail'), [[1]]);
+});
