@@ -4,6 +4,7 @@
 #include "request/groups/validation.h"
 #include "request/lock_tables.h"
 #include "request/migration/migration.h"
+#include "sql/settings/migration.h"
 #include "storage/history/in_use.h"
 #include "storage/scan/walk_rows.h"
 #include "storage/writer/shard_map.h"
@@ -75,6 +76,9 @@ static bool discards_history(const struct kl_plan *p) {
 
 /* Fails if the table has committed history that AS OF or UNDO can still use. */
 static enum kl_rc check_history(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
+    if (kl_session_discards_history(&r->request->session)) {
+        return KL_OK;
+    }
     kl_auto_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
     struct kl_table *committed = kl_cat_table_by_id(cat, p->table->id);
     if (committed == NULL || (p->table->options.history_seconds == 0 && committed->options.history_seconds > 0)) {
@@ -94,7 +98,10 @@ static enum kl_rc check_history(struct kl__run *r, const struct kl_plan *p, stru
         "changing the type of column \"%.*s\" would discard the history of table %s, which %s",
         KL_FMT(p->alter->column), p->table->qualified.ptr,
         committed->options.history_seconds > 0 ? "AS OF and UNDO read" : "has changes that UNDO can still revert");
-    kl_err_hint(err, "End the type change with DISCARD HISTORY, or keep the history by adding a new column instead.");
+    kl_err_hint(err, "End the type change with DISCARD HISTORY, or keep the history by adding a new column instead.%s",
+        r->request->session.connection != NULL
+            ? " If a tool generates the statement, connect it with the option -c kalam.discard_history=on."
+            : "");
     return KL_E_EXEC;
 }
 

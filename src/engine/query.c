@@ -5,6 +5,7 @@
 #include "engine/exec.h"
 #include "os/pool_limits.h"
 #include "request/migration/backfill.h"
+#include "request/migration/empty_partition.h"
 #include "request/migration/empty_result.h"
 #include "request/notices.h"
 #include "request/steps.h"
@@ -46,6 +47,9 @@ static void read_in_pool(struct kl__run *r) {
     struct kl__empty_watch watch;
     kl__run_reset_notices(r);
     r->rc = kl__backfill_note(r, r->stmts[r->current].bound.plan, r->err);
+    if (r->rc == KL_OK) {
+        r->rc = kl__empty_partition_check(r, NULL, r->stmts[r->current].bound.plan, r->err);
+    }
     if (r->rc != KL_OK) {
         kl__run_resume(r);
         return;
@@ -61,7 +65,8 @@ static void read_in_pool(struct kl__run *r) {
 }
 
 bool kl__start_query(struct kl__run *r, const struct kl_bound *b) {
-    if (kl__runs_on_loop(r, b) && !kl__backfill_may_be_partial(r, b->plan) && !skips_loop(b->plan, r->engine->pool)) {
+    const bool needs_checks = kl__backfill_may_be_partial(r, b->plan) || kl__empty_partition_concerns(r, b->plan);
+    if (kl__runs_on_loop(r, b) && !needs_checks && !skips_loop(b->plan, r->engine->pool)) {
         struct kl__empty_watch watch;
         kl__empty_watch_start(r, &watch);
         r->rc = kl__read_on_loop(r, b, r->request->sink, r->err);

@@ -13,6 +13,7 @@
 #include "request/connector_hook.h"
 #include "request/do_block.h"
 #include "request/function_call.h"
+#include "request/migration/empty_partition.h"
 #include "request/migration/migration.h"
 #include "request/read/join.h"
 #include "request/run.h"
@@ -313,6 +314,7 @@ static enum kl_rc check_plan(
         shift_position(r, s);
         return rc;
     }
+    KL_TRY(kl__empty_partition_note_ddl(s, r->err));
     KL_TRY(check_dump(r, s));
     KL_TRY(check_closed(r, s->bound.plan, r->err));
     if (policy_table == NULL) {
@@ -495,6 +497,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
     r->request->under_policy |= policy_table != NULL;
     KL_TRY(kl__guard_server_tables(&ctx, s->bound.plan, false, err));
     KL_TRY(kl__migration_check_nested(r, s, err));
+    KL_TRY(kl__empty_partition_note_ddl(s, err));
     KL_TRY(check_closed(r, s->bound.plan, err));
     if (policy_table != NULL) {
         KL_TRY(check_row_security(ctx.session, s->bound.plan, policy_table, arena, err));

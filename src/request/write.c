@@ -14,6 +14,7 @@
 #include "request/groups/cross_shard.h"
 #include "request/lock_tables.h"
 #include "request/migration/backfill.h"
+#include "request/migration/empty_partition.h"
 #include "request/migration/migration.h"
 #include "request/notices.h"
 #include "request/routine_host.h"
@@ -408,6 +409,9 @@ static void write_done(struct kl_task *t) {
  * The writer thread then owns the request's state. */
 static void prepare_and_post(struct kl__run *r) {
     enum kl_rc rc = kl__backfill_note(r, r->write.bound->plan, r->err);
+    if (rc == KL_OK) {
+        rc = kl__empty_partition_check(r, NULL, r->write.bound->plan, r->err);
+    }
     if (rc == KL_OK && kl_write_runs_queries(r->write.bound->plan)) {
         rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->request->arena, r->err);
     }
@@ -437,7 +441,7 @@ void kl__write_start(struct kl__run *r) {
     }
 
     /* After a successful post, another thread owns the run. */
-    bool needs_pool = has_query || kl__backfill_may_be_partial(r, b->plan);
+    bool needs_pool = has_query || kl__backfill_may_be_partial(r, b->plan) || kl__empty_partition_concerns(r, b->plan);
     enum kl_rc rc = needs_pool ? kl__run_to_pool(r, prepare_and_post) : kl__run_post_write(r);
     if (rc != KL_OK) {
         fail_write(r, rc);

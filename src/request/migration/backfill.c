@@ -304,8 +304,7 @@ bool kl__has_chosen_users(const struct kl_session *session) {
            !kl_slice_eq_str(value, "default");
 }
 
-/* Returns true if the caller may run DDL, and the current statement does not state whose rows it uses. */
-static bool has_implicit_user(const struct kl__run *r) {
+bool kl__has_implicit_user(const struct kl__run *r) {
     if (r->request->session.role <= KL_ROLE_USER || r->current >= r->n_stmts) {
         return false;
     }
@@ -315,7 +314,8 @@ static bool has_implicit_user(const struct kl__run *r) {
 }
 
 bool kl__backfill_may_be_partial(const struct kl__run *r, const struct kl_plan *p) {
-    if (!has_implicit_user(r) || !(writes_or_exports(r, p) || (p->kind == KL_PLAN_CREATE_TABLE_AS && p->with_data))) {
+    if (!kl__has_implicit_user(r) ||
+        !(writes_or_exports(r, p) || (p->kind == KL_PLAN_CREATE_TABLE_AS && p->with_data))) {
         return false;
     }
     AUTO_BACKFILLS list = {0};
@@ -439,7 +439,7 @@ static enum kl_rc note_by_key(
 
 enum kl_rc kl__backfill_note_query(
     struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err) {
-    if (p->kind != KL_PLAN_SELECT || !has_implicit_user(r) || (routine->is_trigger && writes_own_rows(r))) {
+    if (p->kind != KL_PLAN_SELECT || !kl__has_implicit_user(r) || (routine->is_trigger && writes_own_rows(r))) {
         return KL_OK;
     }
     return p->access.pk != NULL ? note_by_key(r, routine, p, err) : note_tables(r, routine, p, NULL, err);
@@ -448,13 +448,13 @@ enum kl_rc kl__backfill_note_query(
 enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
     bool calls_routine = p->uses & KL_USES_ROUTINE && p->uses & KL_USES_STATEMENTS;
     bool passes_rows_to_routine = p->kind == KL_PLAN_SELECT && calls_routine && p->access.pk == NULL;
-    if (passes_rows_to_routine && has_implicit_user(r) && r->stmts[r->current].bound.plan == p) {
+    if (passes_rows_to_routine && kl__has_implicit_user(r) && r->stmts[r->current].bound.plan == p) {
         KL_TRY(note_tables(r, NULL, p, NULL, err));
     }
     if (!kl__backfill_may_be_partial(r, p)) {
         bool changes_rows = p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
         bool passes_row_to_trigger = changes_rows && fires_trigger((struct firing){p->table, target_events(p)});
-        return passes_row_to_trigger && has_implicit_user(r) ? note_by_key(r, NULL, p, err) : KL_OK;
+        return passes_row_to_trigger && kl__has_implicit_user(r) ? note_by_key(r, NULL, p, err) : KL_OK;
     }
     if (!kl__run_may_wait(r)) {
         return KL_E_NEEDS_POOL;

@@ -9,6 +9,8 @@
 
 /* Returns true if the session has set kalam.users. */
 bool kl__has_chosen_users(const struct kl_session *session);
+/* Returns true if the caller may run DDL, and the current statement does not state whose rows it uses. */
+bool kl__has_implicit_user(const struct kl__run *r);
 /* Returns true if `p`, which the current statement runs, may change or copy only the caller's rows by accident. */
 bool kl__backfill_may_be_partial(const struct kl__run *r, const struct kl_plan *p);
 /* Records such a plan and raises a notice, if other users have rows. Returns KL_E_NEEDS_POOL if it would block a

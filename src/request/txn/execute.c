@@ -1,6 +1,7 @@
 #include "request/txn/execute.h"
 #include "request/attempt.h"
 #include "request/migration/backfill.h"
+#include "request/migration/empty_partition.h"
 #include "request/routine_host.h"
 #include "sql/bind/routine/call.h"
 #include "sql/exec/reads.h"
@@ -141,6 +142,7 @@ enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, s
     }
 
     KL_TRY(kl__backfill_note(x->run, part->bound->plan, err));
+    KL_TRY(kl__empty_partition_check(x->run, x->ws, part->bound->plan, err));
     if (x->run->do_block != NULL) {
         KL_TRY(kl__backfill_note_query(x->run, x->run->do_routine, part->bound->plan, err));
     }

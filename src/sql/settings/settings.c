@@ -126,6 +126,21 @@ bool kl_session_is_migration(const struct kl_session *session) {
     return session->connection != NULL && is_set_to(session->connection->settings, KL_S("kalam.migration"), "on");
 }
 
+bool kl_session_has_run_ddl(const struct kl_session *session) {
+    return is_set_to(session->settings, KL_S("kalam.after_ddl"), "on");
+}
+
+enum kl_rc kl_session_mark_ddl(const struct kl_session *session, struct kl_err *err) {
+    if (session->settings == NULL || kl_session_has_run_ddl(session)) {
+        return KL_OK;
+    }
+    return kl_settings_set(session->settings, KL_S("kalam.after_ddl"), KL_S("on"), KL_SETTING_SESSION, err);
+}
+
+bool kl_session_discards_history(const struct kl_session *session) {
+    return is_set_to(session->settings, KL_S("kalam.discard_history"), "on");
+}
+
 bool kl_session_has_set_timeout(const struct kl_session *session) {
     struct kl_settings *s = session->connection != NULL ? session->connection->settings : NULL;
     if (s == NULL) {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { Copy } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
@@ -38,8 +38,15 @@ describe('migrations of a USER table', { singleGroup: 'wide transaction' }, () =
       CREATE TABLE other (id INT PRIMARY KEY, a INT) WITH (TYPE = 'USER')`);
     await alice.ok('INSERT INTO t VALUES (1, 10)');
   });
+  /** Gives both administrators a row during a test. Without one, their writes would fail earlier. */
+  async function addOwnRows(t: TestContext) {
+    const asBoth = (sql: string) => Promise.all([root.ok(sql), wire.rows(sql)]);
+    await asBoth('INSERT INTO t (id) VALUES (7)');
+    t.after(() => asBoth('DELETE FROM t WHERE id = 7'));
+  }
 
-  test('are rejected if they skip the rows of other users', async () => {
+  test('are rejected if they skip the rows of other users', async (t) => {
+    await addOwnRows(t);
     for (const statements of [
       [add, 'UPDATE t SET b = a WHERE TRUE', drop],
       ['UPDATE t SET a = 1 WHERE TRUE', add],
@@ -125,6 +132,7 @@ describe('migrations of a USER table', { singleGroup: 'wide transaction' }, () =
   test('do not drop data in a later transaction of the same request', async () => {
     await root.ok("CREATE TABLE u (id INT PRIMARY KEY, a INT, c INT) WITH (TYPE = 'USER')");
     await alice.ok('INSERT INTO u VALUES (1, 10, 20)');
+    await root.ok('INSERT INTO u VALUES (7, 70, 70)');
     for (const sql of [
       'ALTER TABLE u ADD COLUMN b INT; UPDATE u SET b = a WHERE TRUE; ALTER TABLE u DROP COLUMN a',
       'UPDATE u SET b = a WHERE TRUE; ALTER TABLE u DROP COLUMN a, DROP COLUMN c',
@@ -139,10 +147,11 @@ describe('migrations of a USER table', { singleGroup: 'wide transaction' }, () =
     const update = 'UPDATE u SET b = 1 WHERE TRUE';
     await root.all(`EXPLAIN ${update}; BEGIN; ${update}; ROLLBACK; ALTER TABLE u DROP COLUMN c`);
     await root.ok('ALTER TABLE u DISMISS BACKFILL');
-    await root.all('DELETE FROM t WHERE TRUE; ALTER TABLE u DROP COLUMN a; DELETE FROM u WHERE id = 1; DROP TABLE u');
+    await root.all('TRUNCATE other; ALTER TABLE u DROP COLUMN a; DELETE FROM u WHERE id = 1; DROP TABLE u');
   });
 
-  test("are allowed if they do not skip other users' rows", async () => {
+  test("are allowed if they do not skip other users' rows", async (t) => {
+    await addOwnRows(t);
     for (const statements of [
       ['ALTER TABLE other ADD COLUMN b INT', 'UPDATE other SET b = a'],
       [add, 'INSERT INTO t VALUES (5, 5, 5)'],
@@ -169,14 +178,15 @@ describe('migrations of a USER table', { singleGroup: 'wide transaction' }, () =
     }
   });
 
-  test("an administrator's UPDATE or DELETE that matches nothing returns a notice", async () => {
+  test("an administrator's UPDATE or DELETE that matches nothing returns a notice", async (t) => {
+    await addOwnRows(t);
     assert.match(await root.message('UPDATE t SET b = 1 WHERE id = 1'), /^Updated 0 row\(s\)\. Notice: .* USER table/);
     assert.match(
       (await root.all('BEGIN; DELETE FROM t WHERE id = 1; COMMIT'))[1].message!,
       /Notice: .* user's rows, or .* ALL USERS for all rows$/,
     );
     assert.match(JSON.stringify(await root.ok('UPDATE t SET b = 1 WHERE TRUE')), /only your own rows/);
-    assert.deepEqual(await wire.exec('DELETE FROM t'), ['N 00000', 'C DELETE 0', 'Z I']);
+    assert.deepEqual(await wire.exec('DELETE FROM t WHERE b = 0'), ['N 00000', 'C DELETE 0', 'Z I']);
     assert.equal(await root.message('DELETE FROM other WHERE TRUE'), 'Deleted 0 row(s)');
     assert.equal(await alice.message('DELETE FROM t WHERE id = 9'), 'Deleted 0 row(s)');
   });
@@ -222,7 +232,10 @@ test('a read-only transaction stays read-only after its first query', { singleGr
     assert.equal(await errorOf('SET TRANSACTION READ ONLY', 'SELECT 1', statement), '25001', statement);
   }
   assert.equal(await errorOf('SET TRANSACTION READ ONLY', 'SAVEPOINT s', 'SET TRANSACTION READ WRITE'), '25001');
-  assert.equal(await errorOf('SET TRANSACTION READ ONLY', 'SET TRANSACTION READ WRITE', 'DELETE FROM t'), undefined);
+  assert.equal(
+    await errorOf('SET TRANSACTION READ ONLY', 'SET TRANSACTION READ WRITE', 'DELETE FROM times'),
+    undefined,
+  );
   assert.equal(await errorOf('SELECT 1', 'SET TRANSACTION READ WRITE'), undefined);
   await wire.rows('SET default_transaction_read_only = on');
   assert.equal(await errorOf('SELECT 1', 'SET default_transaction_read_only = off', 'DELETE FROM times'), '25006');
