@@ -143,6 +143,7 @@ test('an assistant of version 0.1 keeps its history and its open page after the 
 
   p.write('migrations/0002_branches.sql', blocks(REFERENCE, 'sql').trim());
   await p.run('mv 0002_replies.sql migrations/0003_replies.sql && mv 0003_* migrations/0004_retention.sql');
+  await p.run('mv 0004_undo.sql migrations/0005_undo.sql');
   await p.run('mv new.sql migrations/allowed.sql && kalam migrate && kalam migrate --check');
   await send(ann, first, 'a');
   await ann.call('app.regenerate', { prompt_id: 'a', new_id: 'again' });

@@ -14,7 +14,8 @@
  *          in a delete mark, the first tombstone of a segment, the table section PURGE_WITHIN, the erasure note of a
  *          row that is gone, the pauses of retention, the activity of guests, the shared prefixes of text indexes,
  *          the table section RETAIN with its due work and start record, the job retention_count, the cause
- *          retention, and the publisher of a message */
+ *          retention, the publisher of a message, keys of over 1,024 bytes, the table section IGNORES_HISTORY, and the
+ *          other tables of a change record */
 #include "base/format.h"
 
 #include <stdatomic.h>

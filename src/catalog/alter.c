@@ -805,7 +805,9 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
     case KL_ALTER_ARCHIVING:
         return set_archiving(n, alter, err);
     case KL_ALTER_HISTORY:
-        n->changed = n->spec.options.history_seconds != alter->history_seconds;
+        n->changed = n->spec.options.history_seconds != alter->history_seconds ||
+                     n->spec.options.ignores_history != alter->ignores_history;
+        n->spec.options.ignores_history = alter->ignores_history;
         n->spec.options.history_seconds = alter->history_seconds;
         return KL_OK;
     case KL_ALTER_ROW_SECURITY:

@@ -292,6 +292,7 @@ struct kl_table_options {
     /* Retention period of earlier row versions. If it is 0, history is recorded only for writes made with an agent
      * token. */
     uint32_t history_seconds;
+    bool ignores_history; /* HISTORY = 'ignore': UNDO reverts a change without the rows that it wrote here */
     uint32_t purge_days;  /* PURGE_WITHIN: time in which an expired value leaves all files; 0 means the default */
     struct kl_retain {    /* the deletion of old rows (retain/retain.h); all zero if it is off */
         uint32_t seconds; /* RETAIN */
@@ -708,7 +709,7 @@ enum kl_alter_op {
     KL_ALTER_RENAME_CONSTRAINT, /* renames the constraint or index `column` to `new_name` */
     KL_ALTER_DEFERRAL,          /* sets `deferrable` and `initially_deferred` for the foreign key `column` */
     KL_ALTER_QUOTAS,            /* sets USER_WRITES, USER_BYTES or both to the values in `quotas` */
-    KL_ALTER_HISTORY,           /* sets the retention period of earlier row versions to `history_seconds` */
+    KL_ALTER_HISTORY,           /* sets the option HISTORY to `history_seconds` and `ignores_history` */
     KL_ALTER_SHARE_HISTORY,     /* sets the option SHARE_HISTORY to `shares_history` */
     KL_ALTER_RETAIN,            /* sets RETAIN to `retain_seconds`, and RETAIN_BY to `column` unless that is empty */
     KL_ALTER_ARCHIVING,         /* sets FLUSH_POLICY, STORAGE_ID or DELETED_RETENTION_HOURS from `archiving` */
@@ -748,7 +749,7 @@ struct kl_alter {
     enum kl_row_security row_security;
     bool force;
     bool disables;
-    bool shares_history;
+    bool shares_history, ignores_history;
     bool deferrable, initially_deferred;
     bool not_valid;    /* KL_ALTER_ADD_CHECK: the constraint applies only to rows that are written later */
     bool changes_keys; /* KL_ALTER_TYPE, KL_ALTER_DROP: the caller rebuilds or deletes the entries of keys */

@@ -196,7 +196,7 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
         kl_err_hint(err, "Omit the option. Users can always read the history of their own partitions.");
         return KL_E_INVALID_SQL;
     }
-    if (spec->options.history_seconds > 0 && !kl_table_is_stored(spec)) {
+    if ((spec->options.history_seconds > 0 || spec->options.ignores_history) && !kl_table_is_stored(spec)) {
         return kl_fail(err, KL_E_INVALID_SQL, "HISTORY is only supported for USER and SHARED tables");
     }
     if (kl_quotas_limit_writes(&spec->options.quotas) && !kl_table_is_stored(spec)) {

@@ -314,6 +314,9 @@ void kl_table_options_json(const struct kl_table *t, const struct kl_table_optio
     if (o->history_seconds > 0) {
         kl_buf_printf(out, ",\"history_seconds\":%u", o->history_seconds);
     }
+    if (o->ignores_history) {
+        kl_buf_puts(out, ",\"ignores_history\":true");
+    }
     if (o->purge_days > 0) {
         kl_buf_printf(out, ",\"purge_within_days\":%u", o->purge_days);
     }

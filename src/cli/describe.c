@@ -343,6 +343,9 @@ static void put_options(struct kl_buf *out, const json_t *options) {
         bool days = history % 86400 == 0;
         kl_buf_printf(out, ", history of %lld %s", (long long)(days ? history / 86400 : history), days ? "d" : "s");
     }
+    if (json_is_true(json_object_get(options, "ignores_history"))) {
+        kl_buf_puts(out, ", ignored by UNDO");
+    }
     const char *writes = json_string_value(json_object_get(options, "user_writes"));
     json_int_t bytes = json_integer_value(json_object_get(options, "user_bytes"));
     if (writes != NULL) {

@@ -137,7 +137,11 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
         return;
     case KL_ALTER_HISTORY:
         kl_buf_puts(out, "SET HISTORY ");
-        kl_history_text(a->history_seconds, out);
+        if (a->ignores_history) {
+            kl_buf_puts(out, "'ignore'");
+        } else {
+            kl_history_text(a->history_seconds, out);
+        }
         return;
     case KL_ALTER_SHARE_HISTORY:
         kl_buf_printf(out, "SET SHARE_HISTORY %s", a->shares_history ? "true" : "false");

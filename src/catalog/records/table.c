@@ -53,13 +53,14 @@ enum section {
     SECTION_ROW_SECURITY = 9, /* u8 enum kl_row_security | u8 enum force */
     /* v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK */
     SECTION_POLICIES = 10,
-    SECTION_PRIVILEGES = 11,    /* see privilege.c */
-    SECTION_UNVALIDATED = 12,   /* for each CHECK constraint that is NOT VALID: v position */
-    SECTION_KEY_INCLUDE = 13,   /* for each column in the INCLUDE clause of the primary key: v column ID */
-    SECTION_SHARE_HISTORY = 14, /* u8 1 */
-    SECTION_NO_INVOKER = 15,    /* u8 1; the views of format 27 lack it, and so have security_invoker */
-    SECTION_PURGE_WITHIN = 16,  /* v days */
-    SECTION_RETAIN = 17,        /* v seconds | v column ID | v schema version; see struct kl_retain */
+    SECTION_PRIVILEGES = 11,      /* see privilege.c */
+    SECTION_UNVALIDATED = 12,     /* for each CHECK constraint that is NOT VALID: v position */
+    SECTION_KEY_INCLUDE = 13,     /* for each column in the INCLUDE clause of the primary key: v column ID */
+    SECTION_SHARE_HISTORY = 14,   /* u8 1 */
+    SECTION_NO_INVOKER = 15,      /* u8 1; the views of format 27 lack it, and so have security_invoker */
+    SECTION_PURGE_WITHIN = 16,    /* v days */
+    SECTION_RETAIN = 17,          /* v seconds | v column ID | v schema version; see struct kl_retain */
+    SECTION_IGNORES_HISTORY = 18, /* u8 1 */
     N_SECTIONS
 };
 enum force { FORCE_UNSET, FORCE_ON, FORCE_OFF };
@@ -281,7 +282,8 @@ static void encode_section(struct kl_buf *out, const struct kl_table *t, enum se
     } else if (tag == SECTION_ROW_SECURITY && (o->row_security != KL_ROW_SECURITY_UNSET || force != FORCE_UNSET)) {
         kl_buf_u8(out, (uint8_t)o->row_security);
         kl_buf_u8(out, (uint8_t)force);
-    } else if ((tag == SECTION_SHARE_HISTORY && o->shares_history) || (tag == SECTION_NO_INVOKER && o->lacks_invoker)) {
+    } else if ((tag == SECTION_SHARE_HISTORY && o->shares_history) || (tag == SECTION_NO_INVOKER && o->lacks_invoker) ||
+               (tag == SECTION_IGNORES_HISTORY && o->ignores_history)) {
         kl_buf_u8(out, 1);
     } else if (tag == SECTION_POLICIES && t->n_policies > 0) {
         encode_policies(out, t);
@@ -875,6 +877,9 @@ static bool decode_section(struct decoder *d, enum section tag) {
     case SECTION_SHARE_HISTORY:
         o->shares_history = decode_number(d, 1, 1);
         return t->type == KL_TABLE_SHARED;
+    case SECTION_IGNORES_HISTORY:
+        o->ignores_history = decode_number(d, 1, 1);
+        return kl_table_is_stored(t) && o->history_seconds == 0;
     case SECTION_NO_INVOKER:
         o->lacks_invoker = decode_number(d, 1, 1);
         return t->type == KL_TABLE_VIEW;

@@ -64,7 +64,7 @@ static bool has_old_rows(const struct kl__change_record *c, uint32_t table) {
 static enum kl_rc may_omit(
     struct kl__undo *u, const struct kl__change_record *c, const struct kl_table *child, bool *ret) {
     *ret = false;
-    if (has_old_rows(c, child->id)) {
+    if (has_old_rows(c, child->id) || child->options.ignores_history) {
         return KL_OK;
     }
     *ret = has_old_rows(c, 0); /* the history of a table was not restored */

@@ -40,12 +40,13 @@ static bool is_own_token(const struct kl_session *s, const struct kl__change_rec
 /* Returns true if the change was made by the agent token that the statement names, and the caller may access it. The
  * record contains the token's name, so a dropped token also matches. Token names are unique only per user, so for
  * changes to shared data an administrator must identify another user's token by id. */
-static bool is_by_token(const struct kl__undo *u, const struct kl_scope *scope, const struct kl__change_record *c) {
+static bool is_by_token(
+    const struct kl__undo *u, const struct kl__history_reader *h, const struct kl__change_record *c) {
     const struct kl_session *s = u->call->ctx->session;
     struct kl_slice token = u->call->plan->token;
     bool by_name =
-        kl_slice_eq(c->token_name, token) && (scope->kind != KL_SCOPE_SHARED || kl_slice_eq(c->user, s->user));
-    return (by_name || kl_slice_eq(c->token_id, token)) && is_own_token(s, c) && kl__change_is_visible(s, scope, c);
+        kl_slice_eq(c->token_name, token) && (h->scope.kind != KL_SCOPE_SHARED || kl_slice_eq(c->user, s->user));
+    return (by_name || kl_slice_eq(c->token_id, token)) && is_own_token(s, c) && kl__change_is_visible(s, h, c);
 }
 
 /* Visits the changes in one scope (a user's or the shared data) that were made by the agent token that the statement
@@ -64,12 +65,12 @@ static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h
         if (rc != KL_OK) {
             return kl_ignore_missing(rc);
         }
-        bool matches = is_by_token(u, &h->scope, &c);
+        bool matches = is_by_token(u, h, &c);
         *found |= matches;
         if (matches && c.undone_by != 0) {
             rc = kl__change_find(h, c.undone_by, u->scratch, &undo, u->err);
             KL_TRY(kl_ignore_missing(rc));
-            matches = rc == KL_OK && is_by_token(u, &h->scope, &undo);
+            matches = rc == KL_OK && is_by_token(u, h, &undo);
         }
         if (matches) {
             KL_TRY(visit(u, h, &c));
@@ -84,7 +85,7 @@ static enum kl_rc visit_by_id(struct kl__undo *u, struct kl__history_reader *h, 
     const struct kl_session *s = u->call->ctx->session;
     struct kl__change_record c;
     enum kl_rc rc = kl__change_find(h, u->call->plan->change, &u->arena, &c, u->err);
-    if (rc != KL_OK || !kl__change_is_visible(s, &h->scope, &c)) {
+    if (rc != KL_OK || !kl__change_is_visible(s, h, &c)) {
         return kl_ignore_missing(rc);
     }
     if (u->ws != NULL && !is_own_token(s, &c)) {

@@ -143,6 +143,11 @@ static inline struct kl_val kl__undo_cell(uint8_t type, struct kl_slice s) {
     return s.len > 0 ? kl_val_str(type, s) : kl_val_null(type);
 }
 
+/* Returns true if a change has no history of its writes to an existing table that is not exempt. `t` may be NULL. */
+static inline bool kl__undo_lacks_table(const struct kl_table *t, const struct kl__other_table *other) {
+    return t != NULL && other->omitted_writes > 0 && !t->options.ignores_history;
+}
+
 /* ---- new_columns.c ---- */
 /* Returns true if the table has a column for which earlier versions may need a value. */
 bool kl__undo_has_new_columns(const struct kl_table *t);

@@ -1,8 +1,8 @@
 /* SHOW CHANGE: lists the old and new rows of one change, with the current columns of their tables.
  *
  * The current SELECT policies are applied to each of the two versions. A hidden version is shown as NULL, and a row
- * with no visible version is omitted. A table whose cascaded rows the history may lack gets one row with the operation
- * "unknown". */
+ * with no visible version is omitted. A table whose written rows the history lacks, or may lack, gets one row with the
+ * operation "unknown". */
 #include "modules/undo/internal.h"
 
 #define ARENA_BYTES ((size_t)256 << 20)
@@ -35,6 +35,18 @@ static enum kl_rc version_json(struct kl__undo *u, struct kl__undo_table *t, str
     return kl__undo_json(u, t->table, t->a, false, u->scratch, row);
 }
 
+/* Sends the row with the operation "unknown" for a table, unless the result has it. */
+static enum kl_rc show_unknown(struct show_state *s, const struct kl_table *t) {
+    if (kl_map_get(&s->omitted, t->qualified) != NULL) {
+        return KL_OK;
+    }
+    const struct kl_val none = kl_val_null(KL_T_JSON);
+    const struct kl_val cells[] = {kl_val_text(t->qualified), none, kl_val_text(KL_S("unknown")), none, none};
+    kl_map_put(&s->omitted, t->qualified, s);
+    s->n_rows++;
+    return s->undo.call->to->row(s->undo.call->to, cells, s->undo.err);
+}
+
 /* Reports the tables to which the row may have cascaded without history. */
 static enum kl_rc show_omitted(struct show_state *s, const struct kl__change_row *row) {
     struct kl__undo *u = &s->undo;
@@ -45,12 +57,7 @@ static enum kl_rc show_omitted(struct show_state *s, const struct kl__change_row
             KL_TRY(kl__undo_omits_cascade(u, s->change, row, &by, &is_omitted));
         }
         if (is_omitted) {
-            const struct kl_val none = kl_val_null(KL_T_JSON);
-            const struct kl_val cells[] = {
-                kl_val_text(by.child->qualified), none, kl_val_text(KL_S("unknown")), none, none};
-            kl_map_put(&s->omitted, by.child->qualified, s);
-            s->n_rows++;
-            KL_TRY(u->call->to->row(u->call->to, cells, u->err));
+            KL_TRY(show_unknown(s, by.child));
         }
     }
     return KL_OK;
@@ -89,7 +96,14 @@ static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct k
 static enum kl_rc show_rows(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
     struct show_state *s = KL_CONTAINER_OF(u, struct show_state, undo);
     s->change = c;
-    return kl__change_rows(h, c, show_row, s, u->err);
+    KL_TRY(kl__change_rows(h, c, show_row, s, u->err));
+    for (size_t i = 0; i < c->n_others; i++) {
+        const struct kl_table *t = kl_cat_table_by_id(u->cat, c->others[i].id);
+        if (kl__undo_lacks_table(t, &c->others[i])) {
+            KL_TRY(show_unknown(s, t));
+        }
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__show_change(const struct kl__undo_call *call, struct kl_err *err) {

@@ -194,6 +194,30 @@ static bool is_in_pass(struct kl__undo_pass *pass, const struct kl_scope *scope)
     return pass->has_own;
 }
 
+/* Fails if the change has written a table that it has no history of, because the undo would split its transaction. The
+ * rows of a table that no longer exists are only reported. */
+static enum kl_rc check_omitted_tables(struct kl__undo *u, const struct kl__change_record *c) {
+    for (const struct kl__other_table *other = c->others; other < c->others + c->n_others; other++) {
+        const struct kl_table *table = kl_cat_table_by_id(u->cat, other->id);
+        if (kl__undo_lacks_table(table, other)) {
+            kl_fail_state(u->err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "cannot undo change %lld: it also wrote table %s, and has no history of it", (long long)c->id,
+                table->qualified.ptr);
+            kl_err_hint(u->err,
+                "Nothing was changed. Give that table HISTORY for later changes. If it is a log or a counter that an "
+                "undo may leave as it is, run ALTER TABLE %s SET (HISTORY = 'ignore').",
+                table->qualified.ptr);
+            return KL_E_EXEC;
+        }
+        if (table == NULL) {
+            struct kl__undo_table *t;
+            KL_TRY(kl__undo_table(u, other->id, &t));
+            t->n_skipped += other->omitted_writes;
+        }
+    }
+    return KL_OK;
+}
+
 /* Adds the rows of one change, and counts those in tables that cannot be undone. */
 static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
     if (u->call->pass != NULL && !is_in_pass(u->call->pass, &h->scope)) {
@@ -202,6 +226,7 @@ static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h
     if (kl_map_get(u->kept, kl_slice(&c->id, sizeof(c->id))) != NULL) {
         return KL_OK;
     }
+    KL_TRY(check_omitted_tables(u, c));
 
     struct kl__undo_change *change = KL_ARENA_NEW(&u->arena, struct kl__undo_change);
     struct kl__change_table *tables = KL_ARENA_ARRAY(&u->arena, struct kl__change_table, c->n_tables + 1);

@@ -446,7 +446,7 @@ static enum kl_rc parse_set(struct kl_parser *p, struct kl_table *t, struct kl_a
     }
     a->op = KL_ALTER_HISTORY;
     KL_TRY(kl_sql__need_op(p, "="));
-    KL_TRY(kl_sql__take_history(p, &a->history_seconds));
+    KL_TRY(kl_sql__take_history(p, &a->history_seconds, &a->ignores_history));
     return kl_sql__need_punct(p, ')');
 }
 

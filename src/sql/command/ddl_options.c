@@ -363,8 +363,9 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_table_clauses *c) {
         return set_scope(p, c);
     }
     if (kl_slice_ieq_str(name, "history")) {
-        return c->options.history_seconds > 0 ? duplicate_option(p, at, "HISTORY")
-                                              : kl_sql__take_history(p, &c->options.history_seconds);
+        return c->options.history_seconds > 0 || c->options.ignores_history
+                   ? duplicate_option(p, at, "HISTORY")
+                   : kl_sql__take_history(p, &c->options.history_seconds, &c->options.ignores_history);
     }
     if (kl_slice_ieq_str(name, "share_history")) {
         return kl_sql__take_flag(p, &c->options.shares_history);

@@ -108,9 +108,16 @@ static enum kl_rc take_period(
     return KL_OK;
 }
 
-enum kl_rc kl_sql__take_history(struct kl_parser *p, uint32_t *ret_seconds) {
-    return take_period(p, "HISTORY", "Specify how long history is retained, such as HISTORY = '7 days', or 'off'.",
-        HISTORY_MAX_DAYS, ret_seconds);
+enum kl_rc kl_sql__take_history(struct kl_parser *p, uint32_t *ret_seconds, bool *ret_ignores) {
+    struct kl_slice text;
+    *ret_seconds = 0;
+    *ret_ignores = p->tok.kind == KL_TOK_STRING && kl_slice_ieq_str(p->tok.text, "'ignore'");
+    if (*ret_ignores) {
+        return kl_sql__take_string(p, &text);
+    }
+    return take_period(p, "HISTORY",
+        "Specify how long history is retained, such as HISTORY = '7 days', or 'off' or 'ignore'.", HISTORY_MAX_DAYS,
+        ret_seconds);
 }
 
 /* Returns true if the text has the unit "m", which means minutes but is easily written for months. */

@@ -175,6 +175,9 @@ static void put_options(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_puts(out, ", HISTORY = ");
         kl_history_text(o->history_seconds, out);
     }
+    if (o->ignores_history) {
+        kl_buf_puts(out, ", HISTORY = 'ignore'");
+    }
     if (o->shares_history) {
         kl_buf_puts(out, ", SHARE_HISTORY = TRUE");
     }

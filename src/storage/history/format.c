@@ -8,6 +8,7 @@
 #define RECORD_OF_ALL_TABLES 1u
 #define RECORD_UNDO 2u
 #define RECORD_OF_ALL_CASCADES 4u
+#define RECORD_HAS_OTHERS 8u
 #define TABLE_MIN_BYTES 4 /* minimum encoded size of one table's counts in a change record */
 #define ENTRY_BEFORE 1u
 #define ENTRY_AFTER 2u
@@ -91,7 +92,7 @@ void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out) {
     kl_buf_varint(out, (uint64_t)(c->last_seq - c->id));
     kl_buf_le64(out, (uint64_t)c->at_us);
     kl_buf_u8(out, (c->covers_all_tables ? RECORD_OF_ALL_TABLES : 0) | (c->is_undo ? RECORD_UNDO : 0) |
-                       (c->covers_cascades ? RECORD_OF_ALL_CASCADES : 0));
+                       (c->covers_cascades ? RECORD_OF_ALL_CASCADES : 0) | (c->n_others > 0 ? RECORD_HAS_OTHERS : 0));
     kl_buf_lstr(out, c->user);
     kl_buf_lstr(out, c->actor);
     kl_buf_lstr(out, c->token_id);
@@ -103,6 +104,13 @@ void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out) {
         kl_buf_varint(out, c->tables[i].inserted);
         kl_buf_varint(out, c->tables[i].updated);
         kl_buf_varint(out, c->tables[i].deleted);
+    }
+    if (c->n_others > 0) {
+        kl_buf_varint(out, c->n_others);
+    }
+    for (size_t i = 0; i < c->n_others; i++) {
+        kl_buf_varint(out, c->others[i].id);
+        kl_buf_varint(out, c->others[i].omitted_writes);
     }
 }
 
@@ -137,8 +145,8 @@ enum kl_rc kl__record_decode(
     c.reason = kl_read_lstr(&r);
     uint64_t n = kl_read_varint(&r);
     if (r.failed || format != RECORD_FORMAT || id <= 0 || span >= (uint64_t)(INT64_MAX - id) || c.at_us < 0 ||
-        (flags & ~(RECORD_OF_ALL_TABLES | RECORD_UNDO | RECORD_OF_ALL_CASCADES)) || n > value.len / TABLE_MIN_BYTES ||
-        c.user.len > KL_USER_ID_MAX || c.actor.len > KL_USER_ID_MAX) {
+        (flags & ~(RECORD_OF_ALL_TABLES | RECORD_UNDO | RECORD_OF_ALL_CASCADES | RECORD_HAS_OTHERS)) ||
+        n > value.len / TABLE_MIN_BYTES || c.user.len > KL_USER_ID_MAX || c.actor.len > KL_USER_ID_MAX) {
         return fail_corrupt("change", id, err);
     }
     c.last_seq = id + (int64_t)span;
@@ -149,6 +157,16 @@ enum kl_rc kl__record_decode(
         t->inserted = kl_read_varint(&r);
         t->updated = kl_read_varint(&r);
         t->deleted = kl_read_varint(&r);
+    }
+
+    n = arena != NULL && flags & RECORD_HAS_OTHERS ? kl_read_varint(&r) : 0;
+    if (n > value.len) {
+        return fail_corrupt("change", id, err);
+    }
+    KL_TRY_ALLOC(n == 0 || (c.others = KL_ARENA_ARRAY(arena, struct kl__other_table, n)) != NULL, err);
+    for (; c.n_others < n; c.n_others++) {
+        c.others[c.n_others].id = (uint32_t)kl_read_varint(&r);
+        c.others[c.n_others].omitted_writes = kl_read_varint(&r);
     }
     *ret = c;
     return r.failed ? fail_corrupt("change", id, err) : KL_OK;

@@ -7,9 +7,10 @@
  * All keys are in KL_CF_DEAD. Below, `v` is a varint, and `s` is a varint length followed by that many bytes:
  *
  *   record   scope | KL_CHANGES_ID u32 | id i64
- *            -> u8 1 | v last _seq - id | i64 le time | u8 flags (1 all tables, 2 undo, 4 all cascades)
+ *            -> u8 1 | v last _seq - id | i64 le time | u8 flags (1 all tables, 2 undo, 4 all cascades, 8 others)
  *               | s user | s actor | s token id | s token name | s reason
  *               | v tables, each: v id | v inserted | v updated | v deleted
+ *               | [v other tables, each: v id | v omitted writes]
  *   marker   scope | KL_CHANGES_ID u32 | id i64 | 'u'            -> id i64 be of the change that undid this one
  *   entry    scope | KL_HISTORY_ID u32 | table u32 | _seq i64       of the version or tombstone that the commit wrote
  *            -> u8 flags (1 old row, 2 new row, 4 erased, 8 origin, 16 the new row omits NULL vectors)
@@ -48,6 +49,11 @@ struct kl__change_table {
     uint32_t id;
     uint64_t inserted, updated, deleted;
 };
+/* A table that the commit wrote, but whose rows are not in this record. */
+struct kl__other_table {
+    uint32_t id;
+    uint64_t omitted_writes; /* the number of row versions without history, or 0 if another scope has recorded them */
+};
 struct kl__change_record {
     int64_t id, last_seq;
     int64_t at_us;
@@ -65,6 +71,8 @@ struct kl__change_record {
     struct kl_slice reason;
     struct kl__change_table *tables; /* row counts for each affected table, including tables that were dropped since */
     size_t n_tables;
+    struct kl__other_table *others; /* empty before format 29; lacks the tables that had HISTORY = 'ignore' */
+    size_t n_others;
 };
 /* One row of a change. `before` and `after` can be read with kl_table_open_row. If a later commit replaced the version
  * `seq` and recorded history, its entry has that number as `before_seq`. origin_seq links the versions of a row only in
@@ -116,12 +124,9 @@ enum kl_rc kl__change_rows(struct kl__history_reader *h, const struct kl__change
     void *ctx, struct kl_err *err);
 
 /* Returns true if the session may see the change. A change in the shared scope is visible only to its user, its actor
- * and administrators. */
-static inline bool kl__change_is_visible(
-    const struct kl_session *s, const struct kl_scope *scope, const struct kl__change_record *c) {
-    return scope->kind != KL_SCOPE_SHARED || kl_role_is_admin(s->role) || kl_slice_eq(c->user, s->user) ||
-           kl_slice_eq(c->actor, s->user);
-}
+ * and administrators. A token with NAMESPACE sees its own changes, and those that wrote only its namespace. */
+bool kl__change_is_visible(
+    const struct kl_session *s, const struct kl__history_reader *h, const struct kl__change_record *c);
 
 /* ---- writing (journal.c); `w` is the state of a writer thread or of a workspace ---- */
 /* Returns true if this session's writes to the table must be recorded in the history. */

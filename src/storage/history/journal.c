@@ -4,6 +4,7 @@
  * savepoints and includes cascades, so individual statements need no history logic. A workspace builds its entries in
  * the query pool, with provisional sequence numbers. Only the change records, which contain the commit time, are
  * written on the writer thread. */
+#include "base/format.h"
 #include "storage/history/internal.h"
 
 #include <stdlib.h>
@@ -13,6 +14,8 @@ struct journal_scope {
     struct kl_scope scope;
     struct kl__change_table *tables;
     size_t n_tables, cap_tables;
+    struct kl__other_table *others;
+    size_t n_others;
 };
 struct undone_change {
     struct undone_change *next;
@@ -327,6 +330,45 @@ static enum kl_rc check_undoable(const struct kl__journal *j, const struct kl_ch
     return KL_E_TOO_LARGE;
 }
 
+/* Appends a table to the list unless it is there already, and returns its element. The list must have space for it. */
+static struct kl__other_table *add_other(struct kl__other_table *list, size_t *n, uint32_t id) {
+    for (size_t i = *n; i-- > 0;) {
+        if (list[i].id == id) {
+            return &list[i];
+        }
+    }
+    list[*n] = (struct kl__other_table){.id = id};
+    return &list[(*n)++];
+}
+
+/* Lists the tables that each scope's record lacks: those without history, and those that are recorded in a scope of the
+ * other kind. Other users' partitions are not listed, because each user undoes a change separately. */
+static enum kl_rc list_other_tables(struct kl__writer *w, struct kl_err *err) {
+    const struct kl__journal *j = w->journal;
+    size_t n = 0, cap = 0;
+    kl_autofree struct kl__other_table *all = NULL;
+    for (size_t i = w->earlier_changes; i < w->n_changes; i++) {
+        const struct kl_table *t = w->changes[i].table;
+        if (kl_table_is_stored(t) && !t->options.ignores_history && kl_temporary_number(kl_slice_str(t->ns)) == 0) {
+            KL_GROW(all, cap, n + 1);
+            add_other(all, &n, t->id)->omitted_writes += !needs_history(j, t);
+        }
+    }
+
+    for (struct journal_scope *s = j->scopes; s != NULL; s = s->next) {
+        s->others = KL_ARENA_ARRAY(&w->drain, struct kl__other_table, n + 1);
+        KL_TRY_ALLOC(s->others != NULL, err);
+        for (size_t i = 0; i < n; i++) {
+            const struct kl_table *t = kl_cat_table_by_id(w->cat, all[i].id);
+            bool is_in_scope = t == NULL || (t->type == KL_TABLE_SHARED) == (s->scope.kind == KL_SCOPE_SHARED);
+            if (all[i].omitted_writes > 0 || !is_in_scope) {
+                s->others[s->n_others++] = all[i];
+            }
+        }
+    }
+    return KL_OK;
+}
+
 static void put_marks(struct kl__writer *w) {
     const struct kl__journal *j = w->journal;
     uint64_t undo = __builtin_bswap64((uint64_t)j->record.id);
@@ -369,7 +411,7 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
     kl_buf_deinit(&value);
     KL_TRY(rc);
     put_marks(w);
-    return KL_OK;
+    return KL_WRITES(KL_FORMAT_0_4) ? list_other_tables(w, err) : KL_OK;
 }
 
 /* ---- records ---- */
@@ -395,6 +437,8 @@ int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_
     for (const struct journal_scope *s = j->scopes; s != NULL; s = s->next) {
         c.tables = s->tables;
         c.n_tables = s->n_tables;
+        c.others = s->others;
+        c.n_others = s->n_others;
         struct kl_batch *batch = kl__shard(w->engine, s->scope.shard)->batch;
         kl__change_record_put(batch, &s->scope, &c, &w->value);
         if (s->scope.kind == KL_SCOPE_SHARED) {

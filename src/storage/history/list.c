@@ -25,7 +25,7 @@ static enum kl_rc advance_side(const struct kl__change_list *l, struct side *s, 
         if (rc == KL_OK && l->upto_id > 0 && s->next.id > l->upto_id) {
             rc = KL_E_NOT_FOUND;
         }
-    } while (rc == KL_OK && !kl__change_is_visible(l->session, &s->reader.scope, &s->next));
+    } while (rc == KL_OK && !kl__change_is_visible(l->session, &s->reader, &s->next));
     s->next.id = rc == KL_OK ? s->next.id : INT64_MAX;
     return kl_ignore_missing(rc);
 }

@@ -1,4 +1,5 @@
 /* Looks up changes and their rows. A reader belongs to one thread, and may block on disk I/O. */
+#include "auth/agent.h"
 #include "storage/history/internal.h"
 
 static struct kl_iter *open_iter(const struct kl__history_reader *h, uint32_t id, struct kl_iter **cached) {
@@ -93,7 +94,36 @@ static bool is_retained(const struct kl_cat *cat, const struct kl__change_record
         }
         any |= t != NULL;
     }
+    for (size_t i = 0; i < c->n_others; i++) {
+        const struct kl_table *t = c->others[i].omitted_writes == 0 ? kl_cat_table_by_id(cat, c->others[i].id) : NULL;
+        if (t != NULL && age_us >= kl__history_keep_us(t, c->covers_all_tables)) {
+            return false;
+        }
+    }
     return any;
+}
+
+static bool reaches_table(const struct kl_session *s, const struct kl_cat *cat, uint32_t id) {
+    const struct kl_table *t = kl_cat_table_by_id(cat, id);
+    return t != NULL && kl_agent_reaches(s, kl_slice_str(t->ns));
+}
+
+bool kl__change_is_visible(
+    const struct kl_session *s, const struct kl__history_reader *h, const struct kl__change_record *c) {
+    bool is_visible = h->scope.kind != KL_SCOPE_SHARED || kl_role_is_admin(s->role) || kl_slice_eq(c->user, s->user) ||
+                      kl_slice_eq(c->actor, s->user);
+    if (!kl_agent_is_restricted(s) || kl_slice_eq_str(c->token_id, s->agent->id)) {
+        return is_visible;
+    }
+
+    /* The reason describes the whole commit, so one table of another namespace hides it. */
+    for (size_t i = 0; i < c->n_tables; i++) {
+        is_visible &= reaches_table(s, h->cat, c->tables[i].id);
+    }
+    for (size_t i = 0; i < c->n_others; i++) {
+        is_visible &= reaches_table(s, h->cat, c->others[i].id);
+    }
+    return is_visible;
 }
 
 /* Decodes the record at h->records into the arena. Returns KL_E_NOT_FOUND if the change is no longer retained. */

@@ -13,7 +13,7 @@ import { runQuery } from '../lib/pgpair.js';
 import { eventually } from '../lib/random.js';
 import { baselineFormat, Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
-import { PASSWORD, Wire } from '../lib/wire.js';
+import { fieldsOf, PASSWORD, query, Wire } from '../lib/wire.js';
 import { Socket, type Change } from '../lib/ws.js';
 
 let servers: Server[];
@@ -279,13 +279,9 @@ describe('constraints', () => {
       );
       const deleted = await change(ann, `DELETE FROM ${lists} WHERE id = 1`);
       const moved = await change(ann, `UPDATE ${lists} SET id = 5 WHERE id = 2`);
-      const error = new RegExp(`cascade to table ${items} cannot be reverted, because the change has no history`);
+      const error = new RegExp(`also wrote table ${items}, and has no history of it`);
       await ann.fail(`UNDO ${deleted}`, undefined, error);
-      if (action === 'CASCADE') {
-        assert.match((await undo(ann, moved)).join(), /^2 skipped: .*,5 skipped: rows of .* still reference/);
-      } else {
-        await ann.fail(`UNDO ${moved}`, undefined, error);
-      }
+      await ann.fail(`UNDO ${moved}`, undefined, error);
       assert.equal(await rows(ann, lists, 'id'), '3, 4, 5');
       assert.deepEqual((await ann.rows(`SHOW CHANGE ${deleted}`)).slice(1), [[items, null, 'unknown', null, null]]);
 
@@ -296,6 +292,8 @@ describe('constraints', () => {
       assert.equal(await ann.value(`SELECT v FROM ${items} WHERE id = 4`), 4);
       await root.ok(`ALTER TABLE ${items} SET (HISTORY = '1 day')`);
       await ann.fail(`UNDO ${deleted}`, undefined, error);
+      await root.ok(`ALTER TABLE ${items} SET (HISTORY = 'ignore')`);
+      assert.deepEqual(await undo(ann, deleted), ['1 returned']);
     });
 
     test(`fails if ${action} has changed rows that the user may not write`, async () => {
@@ -788,4 +786,21 @@ describe('triggers', () => {
     await ann.fail(`UNDO ${updated}`, undefined, /triggers still change/);
     assert.equal(await rows(ann, t), '1 b');
   });
+});
+
+test('kalam.discard_history allows the type change of a tool that cannot write DISCARD HISTORY', {
+  singleGroup: 'wide transaction',
+}, async () => {
+  for (const options of ["TYPE = 'USER'", "TYPE = 'USER', HISTORY = '1 day'"]) {
+    const t = await table(undefined, options);
+    await write(await agentOf(ann), `INSERT INTO ${t} VALUES (1, '7')`);
+    const alter = `ALTER TABLE ${t} ALTER v TYPE INT USING v::int * 2`;
+    const login = { user: 'token', password: servers[0].rootToken() };
+    const plain = await Wire.connect(servers[0], login);
+    plain.send(query(alter));
+    assert.match(fieldsOf((await plain.until())[0]).H, /-c kalam.discard_history=on/);
+    const tool = await Wire.connect(servers[0], { ...login, parameters: { options: '-c kalam.discard_history=on' } });
+    await tool.rows(alter);
+    assert.deepEqual(await ann.rows(`SELECT v FROM ${t}`), [[14]]);
+  }
 });

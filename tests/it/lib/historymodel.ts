@@ -15,7 +15,7 @@ export const schema = `CREATE NAMESPACE m;
   CREATE INDEX items_by_note ON m.items (h, n);
   CREATE TABLE m.tags (h INT, id INT, v TEXT, n INT) WITH (TYPE = 'USER', HISTORY = '7 days');
   CREATE INDEX tags_by_history ON m.tags (h);
-  CREATE TABLE m.plain (h INT, id INT, v TEXT, n INT, PRIMARY KEY (h, id)) WITH (TYPE = 'USER');
+  CREATE TABLE m.plain (h INT, id INT, v TEXT, n INT, PRIMARY KEY (h, id)) WITH (TYPE = 'USER', HISTORY = 'ignore');
   CREATE TABLE m.board (h INT, id INT, v TEXT, n INT, who TEXT DEFAULT CURRENT_USER, PRIMARY KEY (h, id))
     WITH (TYPE = 'SHARED', HISTORY = '7 days', SHARE_HISTORY = true);
   CREATE POLICY own ON m.board USING (who = CURRENT_USER)`;

@@ -30,6 +30,8 @@ export interface Table {
   rowSecurity?: boolean;
   /** Retention period for earlier row versions, in seconds. */
   historySeconds?: number;
+  /** Whether UNDO reverts a change without the rows that it wrote to this table. */
+  ignoresHistory?: boolean;
   /** The table's quotas for each user: a rate such as `20 per minute`, and a size. */
   userWrites?: string;
   userBytes?: number;
@@ -48,6 +50,7 @@ interface TableRow {
     scope?: string;
     row_security?: boolean;
     history_seconds?: number;
+    ignores_history?: boolean;
     user_writes?: string;
     user_bytes?: number;
   } | null;
@@ -80,6 +83,7 @@ export async function readCatalog(): Promise<void> {
       accessLevel: access_level?.toUpperCase(),
       rowSecurity: options?.row_security,
       historySeconds: options?.history_seconds || undefined,
+      ignoresHistory: options?.ignores_history,
       userWrites: options?.user_writes,
       userBytes: options?.user_bytes,
       columns: columns.map((column) => ({

@@ -181,6 +181,16 @@ static bool is_erased(const struct kl__restore_run *run, struct kl_slice user, i
     return user.len > 0 && kl__restore_erased_us(run, user) >= at_us;
 }
 
+/* Returns the id on this server of a table of the backup, or 0 if the run does not restore that table. */
+static uint32_t restored_id(const struct kl__restore_run *run, uint32_t old_id) {
+    for (const struct kl__restore_table *t = run->tables; old_id != 0 && t < run->tables + run->n_tables; t++) {
+        if (t->old_id == old_id) {
+            return t->in_place ? t->target_id : t->table->id;
+        }
+    }
+    return 0;
+}
+
 /* Adds a change record that this server does not have, without the names of erased users. Advances the sequence numbers
  * and the change clock, so that all later changes sort after it. */
 static enum kl_rc add_change(
@@ -248,6 +258,11 @@ static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, str
             tables[n++] = restored->tables[i];
         }
     }
+    for (size_t i = 0; !m->is_final && i < KL_MIN(c.n_others, restored->n_others); i++) {
+        if (restored->others[i].id != 0 && kl_cat_table_by_id(m->cat, c.others[i].id) == NULL) {
+            c.others[i].id = restored->others[i].id;
+        }
+    }
     bool differs = !m->is_final || n != c.n_tables;
     c.tables = tables;
     c.n_tables = n;
@@ -267,6 +282,10 @@ static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, str
 
 static enum kl_rc put_change(
     const struct merge *m, struct kl__writer *w, struct kl__shard *s, struct kl__change_record *c, struct kl_err *err) {
+    for (size_t i = 0; i < c->n_others; i++) {
+        c->others[i].id = restored_id(m->run, c->others[i].id);
+    }
+
     struct kl_key key;
     kl__record_key(&key, m->scope, c->id);
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, kl_key_view(&key), &w->old, err);

@@ -258,10 +258,10 @@ function History({ table, start }: { table: DataTable; start: (step: Step) => vo
       {
         name: 'time',
         label: 'Retention period',
-        value: retention || 'off',
-        proposals: ['off', ...histories],
+        value: retention || (table.ignoresHistory ? 'ignore' : 'off'),
+        proposals: ['off', 'ignore', ...histories],
         optional: true,
-        hint: 'For example: 7 days. With off, history is kept only for changes by agents.',
+        hint: 'For example: 7 days. With off, history is kept only for changes by agents. With ignore, an undo may also skip this table.',
       },
     ],
     sql: ({ time }) => `ALTER TABLE ${fullName(table)} SET (HISTORY = ${quoteText(time || 'off')})`,
