@@ -126,15 +126,17 @@ static void log_error(const struct kl_engine *e, const char *action, enum kl_rc 
 
 static void deactivate_jobs(struct kl__request_runner *runner, struct kl_slice user) {
     const struct kl_val name = kl_val_text(user);
-    const struct kl_exec_part sql = {
-        KL_S("UPDATE cron.job SET active = false, next_run = NULL WHERE username = $1 AND active"), &name, 1};
+    const struct kl_exec_part sql = {KL_S("UPDATE cron.job SET active = false, next_run = now(), nodename = NULL "
+                                          "WHERE username = $1 AND (active OR next_run IS NOT NULL)"),
+        &name, 1};
     struct kl_err err = {0};
     log_error(runner->engine_loop->engine, "deactivate the jobs of a dropped account",
         write_tables(runner, &sql, NULL, &err), &err);
 }
 
 static enum kl_rc find_active_job(void *ctx, const struct kl__cron_job *job, struct kl_err *err) {
-    return job->is_active && kl_slice_eq(job->user, *(struct kl_slice *)ctx) ? KL_E_EXISTS : KL_OK;
+    return (job->is_active || job->original != 0) && kl_slice_eq(job->user, *(struct kl_slice *)ctx) ? KL_E_EXISTS
+                                                                                                     : KL_OK;
 }
 
 /* Implements kl__modules_layer.deactivate_jobs_of. A failure is only logged, because a job of a dropped account cannot
@@ -154,6 +156,26 @@ static void deactivate_jobs_of(struct kl_engine *e, struct kl_slice user) {
     }
     kl__request_runner_deinit(&runner);
     kl_pool_wait_end();
+}
+
+/* Implements kl__modules_layer.resume_jobs_of. */
+static enum kl_rc resume_jobs_of(struct kl_engine *e, uint64_t original, struct kl_err *err) {
+    if (!kl__cron_waits_for(e, original)) {
+        return KL_OK;
+    }
+    kl_autofree char *text = kl_xprintf("%016llx", (unsigned long long)original);
+    const struct kl_val id = kl_val_text(kl_slice_str(text));
+    const struct kl_exec_part sql = {
+        KL_S("UPDATE cron.job SET active = true, next_run = pg_catalog.cron_next_run(schedule, now()), nodename = NULL "
+             "WHERE nodename = $1 AND NOT active AND next_run IS NOT NULL"),
+        &id, 1};
+
+    struct kl__request_runner runner;
+    enum kl_rc rc = kl__request_runner_init(&runner, e, &e->stopping)
+                        ? write_tables(&runner, &sql, NULL, err)
+                        : kl_fail(err, KL_E_OVERLOADED, "the server is overloaded");
+    kl__request_runner_deinit(&runner);
+    return rc;
 }
 
 /* ---- a run, on a thread of the scheduler ---- */
@@ -256,7 +278,7 @@ static enum kl_rc recover(struct kl__request_runner *runner, struct kl_err *err)
              "'ERROR: the run was interrupted by a restart, a change of leader or a restore, and may have had an "
              "effect' WHERE status = 'running';"
              "UPDATE cron.job SET next_run = pg_catalog.cron_next_run(schedule, now()) "
-             "WHERE next_run > pg_catalog.cron_next_run(schedule, $1)"),
+             "WHERE active AND next_run > pg_catalog.cron_next_run(schedule, $1)"),
         &limit, 1};
     return write_tables(runner, &sql, NULL, err);
 }
@@ -423,6 +445,7 @@ void kl_engine_run_schedules(struct kl_engine *e) { e->modules->scheduler->is_en
 static void init(struct kl_engine *e) {
     struct kl__scheduler *s = e->modules->scheduler = kl_xcalloc(1, sizeof(*s));
     e->modules->deactivate_jobs_of = deactivate_jobs_of;
+    e->modules->resume_jobs_of = resume_jobs_of;
     pthread_mutex_init(&s->lock, NULL);
     s->pool = kl_pool_new(&(struct kl_pool_options){.name = "cron",
         .threads = THREADS,
@@ -459,6 +482,7 @@ const struct kl__module kl__scheduler_module = {
     .name = "scheduler",
     .timers = {{"scheduled jobs", poll_jobs, POLL_MS, POLL_MS, KL__ON_LEADER, KL__OWN_THREAD}},
     .services = {&command_service},
+    .problems = {&kl__cron_stopped_problem},
     .init = init,
     .stop_producers = stop,
     .deinit = deinit,

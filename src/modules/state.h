@@ -13,6 +13,8 @@ struct kl__modules_layer {
     struct kl__scheduler *scheduler;         /* runs the jobs of pg_cron (engine/scheduler.c) */
     /* Deactivates the scheduled jobs of an account that has been dropped. Blocks. */
     void (*deactivate_jobs_of)(struct kl_engine *e, struct kl_slice user);
+    /* Activates the stopped jobs that wait for this original database (cron/jobs.h). Runs on a job's thread. */
+    enum kl_rc (*resume_jobs_of)(struct kl_engine *e, uint64_t original, struct kl_err *err);
     struct kl_throttle *login_throttle; /* failed login attempts, by address and account */
     pthread_mutex_t admins_lock;        /* held while lacks_admin is recomputed from the store */
     _Atomic bool lacks_admin;           /* no administrator can log in with a password; see kl_engine_needs_setup */

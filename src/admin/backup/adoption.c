@@ -7,6 +7,7 @@
 #include "admin/backup/origin.h"
 #include "admin/backup/schedule.h"
 #include "ddl/ddl.h"
+#include "modules/cron/jobs.h"
 #include "modules/state.h"
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
@@ -165,6 +166,7 @@ static enum kl_rc run_adoption(struct kl_engine *e, struct kl__job *job, struct 
     kl_arena_init(&arena, SCHEDULES_BYTES);
     kl__job_set_message(job, "Adopting the backups of schedules");
     KL_TRY(kl_backup_schedules_each(e->options.store, NULL, &arena, adopt_schedule, a, err));
+    KL_TRY(e->modules->resume_jobs_of(e, id, err)); /* only now, because another copy may be running them */
 
     KL_TRY(kl__erasures_each(e, add_erased_user, a, err));
     size_t n_users = a->names.count;
@@ -190,17 +192,17 @@ const struct kl__job_kind kl__adoption_kind = {
 /* ---- the statement ---- */
 
 /* Finds the origin that the statement names. Without a name, only one may be undecided, or else be the only one. */
-static enum kl_rc choose_origin(
-    const struct kl__inheritance *h, struct kl_slice name, struct kl__origin *ret, struct kl_err *err) {
+static enum kl_rc choose_origin(struct kl_engine *e, const struct kl__inheritance *h, struct kl_slice name,
+    struct kl__origin *ret, struct kl_err *err) {
     kl_auto_buf ids = {0};
     size_t n_named = 0, n_pending = 0;
     for (const struct kl__inherited *x = h->all; x < h->all + h->n; x++) {
         char id[ID_BYTES];
         snprintf(id, sizeof(id), "%016" PRIx64, x->origin.id);
-        /* Namespaces are last, so an origin that begins with one has no location. */
+        /* Namespaces are last, so an origin that begins with one has no location, and matters only to its jobs. */
         bool is_first = x == h->all || x[-1].origin.id != x->origin.id;
-        if (!is_first || x->origin.id == 0 || x->kind == KL__INHERITED_NAMESPACE ||
-            (name.len > 0 && !kl_slice_ieq_str(name, id))) {
+        if (!is_first || x->origin.id == 0 || (name.len > 0 && !kl_slice_ieq_str(name, id)) ||
+            (x->kind == KL__INHERITED_NAMESPACE && !kl__cron_waits_for(e, x->origin.id))) {
             continue;
         }
         bool is_pending = x->origin.state == KL__ORIGIN_UNDECIDED || x->origin.state == KL__ORIGIN_ADOPTING;
@@ -241,7 +243,7 @@ static enum kl_rc alter_original(struct kl__ddl *d, struct kl_err *err) {
         KL_GROW(h.all, h.capacity, h.n + 1);
         h.all[h.n++] = (struct kl__inherited){.origin = disputed, .kind = KL__INHERITED_STORAGE};
     }
-    KL_TRY(choose_origin(&h, plan->name, &origin, err));
+    KL_TRY(choose_origin(e, &h, plan->name, &origin, err));
     snprintf(id, sizeof(id), "%016" PRIx64, origin.id);
     if (plan->kind == KL_PLAN_ORIGINAL_IS_GONE && origin.state == KL__ORIGIN_RUNNING && plan->name.len == 0) {
         kl_fail(err, KL_E_EXEC, "original database \"%s\" is recorded as running", id);

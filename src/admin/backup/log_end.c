@@ -119,9 +119,9 @@ static void report_time(const struct kl__restore_run *run, const char *before, i
     kl__job_add_message(run->job, "%s %.*s%s", before, KL_FMT(kl_buf_view(&time)), after);
 }
 
-void kl__restore_report_log(const struct kl__restore_run *run, bool is_latest) {
+void kl__restore_report_log(const struct kl__restore_run *run) {
     bool has_replayed = run->restore_time_us != 0;
-    if (run->backup == NULL || !is_latest) {
+    if (run->backup == NULL || !run->is_latest) {
         return;
     }
     if (has_replayed) {

@@ -12,6 +12,6 @@ enum kl_rc kl__backup_log_end(struct kl_engine *e, const char *location, const s
 enum kl_rc kl__backup_check_no_log(struct kl_engine *e, const struct kl_backup_rules *rules, const char *location,
     struct kl_deadline until, struct kl_err *err);
 /* Adds the time that TO LATEST has reached to the job's message, and warns if a log is missing. */
-void kl__restore_report_log(const struct kl__restore_run *run, bool is_latest);
+void kl__restore_report_log(const struct kl__restore_run *run);
 
 #endif

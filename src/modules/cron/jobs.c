@@ -1,9 +1,13 @@
 /* The tables are never altered or archived, so all rows are in the store and have one layout. */
 #include "modules/cron/jobs.h"
+#include "storage/writer/module.h"
+#include "storage/writer/shard_map.h"
 #include "storage/writer/state.h"
 
+#include <stdlib.h>
+
 /* The positions of the columns that sql/command/ddl_extension.c declares. */
-enum { JOB_ID, JOB_SCHEDULE, JOB_COMMAND, JOB_USER = 6, JOB_ACTIVE, JOB_NAME, JOB_NEXT_RUN, JOB_COLUMNS };
+enum { JOB_ID, JOB_SCHEDULE, JOB_COMMAND, JOB_NODE, JOB_USER = 6, JOB_ACTIVE, JOB_NAME, JOB_NEXT_RUN, JOB_COLUMNS };
 enum { RUN_STATUS = 6, RUN_MESSAGE, RUN_END = 9, RUN_COLUMNS };
 
 /* Decodes a row into `values`, which borrow from it. The table must have n columns. */
@@ -25,6 +29,16 @@ static enum kl_rc fail_corrupt(const struct kl_table *t, struct kl_err *err) {
 }
 
 /* ---- jobs ---- */
+
+static bool is_stopped(const struct kl_val row[JOB_COLUMNS]) { return !row[JOB_ACTIVE].b && !row[JOB_NEXT_RUN].null; }
+
+static uint64_t original_of(const struct kl_val row[JOB_COLUMNS]) {
+    if (!is_stopped(row) || row[JOB_NODE].null) {
+        return 0;
+    }
+    kl_autofree char *id = kl_xprintf("%.*s", KL_FMT(kl_val_slice(&row[JOB_NODE])));
+    return strtoull(id, NULL, 16);
+}
 
 enum kl_rc kl__cron_each_job(
     struct kl_engine *e, const struct kl_cat *cat, kl__cron_visit *visit, void *ctx, struct kl_err *err) {
@@ -50,7 +64,9 @@ enum kl_rc kl__cron_each_job(
             .user = kl_val_slice(&row[JOB_USER]),
             .name = row[JOB_NAME].null ? KL_SLICE_NONE : kl_val_slice(&row[JOB_NAME]),
             .is_active = row[JOB_ACTIVE].b,
-            .next_run_us = row[JOB_NEXT_RUN].null ? INT64_MAX : row[JOB_NEXT_RUN].i};
+            .next_run_us = row[JOB_NEXT_RUN].null || is_stopped(row) ? INT64_MAX : row[JOB_NEXT_RUN].i,
+            .stopped_us = is_stopped(row) ? row[JOB_NEXT_RUN].i : 0,
+            .original = original_of(row)};
         rc = visit(ctx, &job, err);
     }
     source->close(source);
@@ -70,17 +86,71 @@ enum kl_rc kl__cron_jobs_version(struct kl_engine *e, struct kl_table *jobs, int
     return kl_iter_end(it, KL_OK, err);
 }
 
-enum kl_rc kl__cron_deactivate_row(
-    const struct kl_table *jobs, struct kl_slice row, int64_t seq, struct kl_buf *out, struct kl_err *err) {
+/* ---- stopped jobs ---- */
+
+enum kl_rc kl__cron_stop_row(const struct kl_table *jobs, struct kl_slice row, int64_t seq, uint64_t original,
+    struct kl_buf *out, struct kl_err *err) {
     struct kl_val values[JOB_COLUMNS];
     struct kl_row_head head;
     if (decode_row(jobs, row, seq, &head, values, JOB_COLUMNS) != KL_OK) {
         return fail_corrupt(jobs, err);
     }
+    const bool must_stop_waiting = original == 0 && original_of(values) != 0;
+    if (!values[JOB_ACTIVE].b && !must_stop_waiting) {
+        return KL_E_UNCHANGED;
+    }
+
+    kl_autofree char *id = kl_xprintf("%016llx", (unsigned long long)original);
+    values[JOB_NODE] = original != 0 ? kl_val_text(kl_slice_str(id)) : kl_val_null(KL_T_TEXT);
     values[JOB_ACTIVE] = kl_val_bool(false);
-    values[JOB_NEXT_RUN] = kl_val_null(KL_T_DATETIME);
+    values[JOB_NEXT_RUN] = kl_val_int(KL_T_DATETIME, kl_clock_wall_us());
     return kl_row_encode(jobs->layout, &head, values, out, err);
 }
+
+static enum kl_rc find_waiting(void *ctx, const struct kl__cron_job *job, struct kl_err *err) {
+    return job->original == *(const uint64_t *)ctx ? KL_E_EXISTS : KL_OK;
+}
+
+bool kl__cron_waits_for(struct kl_engine *e, uint64_t original) {
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    return kl__cron_each_job(e, cat, find_waiting, &original, &(struct kl_err){0}) == KL_E_EXISTS;
+}
+
+struct reporter {
+    kl__report_problem *report;
+    void *ctx;
+};
+
+/* Passes a job to the reporter in ctx, if it is stopped. */
+static enum kl_rc report_stopped(void *ctx, const struct kl__cron_job *job, struct kl_err *err) {
+    const struct reporter *r = ctx;
+    if (job->stopped_us == 0) {
+        return KL_OK;
+    }
+    kl_autofree char *name =
+        job->name.len > 0 ? kl_xprintf("%.*s", KL_FMT(job->name)) : kl_xprintf("%lld", (long long)job->id);
+    kl_autofree char *message = kl_xprintf("Scheduled job %s was stopped by %s", name,
+        job->original != 0 ? "a restore, because the original database may still run it"
+                           : "a restore or the drop of its account");
+    kl_autofree char *sql = kl_xprintf("SELECT * FROM cron.job WHERE jobid = %lld", (long long)job->id);
+    r->report(
+        r->ctx, &(struct kl__problem){
+                    .subject = name, .message = message, .sql = sql, .page = "schedules", .since_us = job->stopped_us});
+    return KL_OK;
+}
+
+static void check_stopped(struct kl_engine *e, kl__report_problem *report, void *ctx) {
+    if (kl__owns_global_data(e)) {
+        kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+        /* Other problems report a table that cannot be read. */
+        (void)kl__cron_each_job(e, cat, report_stopped, &(struct reporter){report, ctx}, &(struct kl_err){0});
+    }
+}
+
+const struct kl__problem_kind kl__cron_stopped_problem = {.name = "cron_stopped",
+    .hint = "After the loss of a machine, run ALTER ORIGINAL IS GONE. Otherwise, call cron.alter_job() with active => "
+            "true or false. Replace the job of a dropped account with cron.schedule().",
+    .check = check_stopped};
 
 /* ---- runs ---- */
 

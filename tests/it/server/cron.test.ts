@@ -146,7 +146,7 @@ describe('jobs', { concurrency: true }, () => {
     assert.match(await awaitRuns(root, job, 'failed'), /denied/);
 
     await root.all("DROP USER 'leaver'; RESTORE USER 'leaver'");
-    assert.deepEqual(await jobNamed('leaver'), [['leaver', false, false]]);
+    assert.deepEqual(await jobNamed('leaver'), [['leaver', false, true]]);
     const erasure = jobOf(await root.message("DROP USER 'leaver' IMMEDIATELY"))!;
     assert.equal((await awaitJob(root, erasure)).status, 'completed');
     assert.deepEqual(await jobNamed('leaver'), []);
@@ -292,9 +292,10 @@ describe('jobs', { concurrency: true }, () => {
     await from.root().ok('CREATE EXTENSION pg_cron');
     const job = await schedule(from.root(), 'copied', "SELECT 'it''s'");
     await Promise.all([copyByBackup(from, restored), copyByDump(from, loaded, [])]);
-    for (const copy of [restored.root(), loaded.root()]) {
-      const jobs = await copy.rows('SELECT jobname, command, active, next_run FROM cron.job');
-      assert.deepEqual(jobs, [['copied', "SELECT 'it''s'", false, null]]);
+    for (const server of [restored, loaded]) {
+      const copy = server.root();
+      const jobs = await copy.rows('SELECT jobname, command, active, next_run IS NOT NULL FROM cron.job');
+      assert.deepEqual(jobs, [['copied', "SELECT 'it''s'", false, server === restored]]);
       await assertState(copy, 'DELETE FROM cron.job WHERE true', '42501');
       await copy.all('DELETE FROM cron.job_run_details WHERE true; SELECT cron.alter_job(1, active => true)');
       await awaitRuns(copy, 1, 'succeeded');

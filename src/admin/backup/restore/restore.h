@@ -115,6 +115,8 @@ struct kl__restore_run {
     struct kl__restore_list key_lists; /* users and their key ids, if this database's lists lack one of them */
     struct kl_map key_list_bytes;      /* user -> size of the user's last record in key_lists */
     struct kl_map erased_owners;       /* set of the users in SHARED tables whose keys are destroyed */
+    bool has_stopped_jobs;             /* the load has stopped a job of pg_cron */
+    bool is_latest;                    /* restore_time_us comes from TO LATEST */
     bool begun, published;
     bool omits_messages;  /* rows were replaced in a closed table, whose changes are not published */
     bool needs_scrub;     /* the load may have written rows of erased users */

@@ -230,9 +230,17 @@ static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Deactivates the loaded jobs of pg_cron before they become visible. The original server may still be running them, and
- * a job that deletes old rows could destroy what the restore was meant to recover. */
-static enum kl_rc deactivate_jobs(struct kl_engine *e, const struct kl_table *jobs, struct kl_err *err) {
+/* Stops the loaded jobs of pg_cron before they become visible. The original server may still be running them, and a job
+ * that deletes old rows could destroy what the restore was meant to recover. That is likely after TO TIMESTAMP, so the
+ * jobs then do not resume with an adoption. */
+static enum kl_rc stop_jobs(struct kl__restore_run *run, const struct kl_table *jobs, struct kl_err *err) {
+    struct kl_engine *e = run->engine;
+    uint64_t own_id, original = kl_backup_info(run->backup)->database;
+    KL_TRY(kl__database_id(e, &own_id, err));
+    if (original == own_id || (run->restore_time_us != 0 && !run->is_latest)) {
+        original = 0;
+    }
+
     const struct kl_scope scope = kl_table_scope(jobs, KL_SLICE_NONE, e->user_shards);
     struct kl_key prefix;
     kl_key_partition(&prefix, &scope, jobs->id);
@@ -244,8 +252,11 @@ static enum kl_rc deactivate_jobs(struct kl_engine *e, const struct kl_table *jo
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         kl_buf_clear(&row);
-        rc = kl__cron_deactivate_row(jobs, kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &row, err);
-        if (rc == KL_OK) {
+        rc = kl__cron_stop_row(jobs, kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), original, &row, err);
+        if (rc == KL_E_UNCHANGED) {
+            rc = KL_OK;
+        } else if (rc == KL_OK) {
+            run->has_stopped_jobs = true;
             const struct kl_op op = {
                 .kind = KL_OP_PUT, .cf = KL_CF_ROW, .key = kl_iter_key(it), .value = kl_buf_view(&row)};
             rc = kl__restore_out_add(out, scope.shard, &op, err);
@@ -284,7 +295,7 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
     for (size_t i = 0; i < run->n_tables; i++) {
         const struct kl_table *t = run->tables[i].table;
         if (kl_table_is_cron(t) && strcmp(t->name, "job") == 0) {
-            KL_TRY(deactivate_jobs(run->engine, t, err));
+            KL_TRY(stop_jobs(run, t, err));
         }
     }
     return KL_OK;
@@ -604,7 +615,7 @@ static void rebuild_indexes(const struct kl__restore_run *run) {
 
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
     enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
-    bool is_latest = run->restore_time_us == KL_RESTORE_LATEST;
+    run->is_latest = run->restore_time_us == KL_RESTORE_LATEST;
     run->token = kl_random_u64();
     run->task = kl__has_other_groups(e) ? run->task : NULL;
     enum kl_rc rc = kl__restore_init(e, job, run, err);
@@ -637,10 +648,13 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         kl__restore_validate_keys(run);
     }
     if (rc == KL_OK) {
-        kl__restore_report_log(run, is_latest);
+        kl__restore_report_log(run);
         kl__restore_report_keys(run);
         report_connectors(run);
         kl__restore_report_origin(run);
+    }
+    if (rc == KL_OK && run->has_stopped_jobs) {
+        kl__job_add_message(job, "scheduled jobs are stopped (see system.problems)");
     }
     if (rc == KL_OK && run->erased_rows > 0) {
         kl__job_add_message(
