@@ -244,6 +244,31 @@ test("a guest's account survives a failure to store its renewal, or to read the 
   assert.equal((await client.loginAnonymously()).user.id, user.id);
 });
 
+test('a guest renews with the stored token until a newer one is stored', async (t) => {
+  const storage = createStorage();
+  const client = connect(t, { storage });
+  const { user, refresh_token } = await client.loginAnonymously();
+  t.mock.method(storage, 'setItem', () => assert.fail('the storage is full'));
+  const presented: unknown[] = [];
+  let isExpired = false;
+  const { fetch } = globalThis;
+  t.mock.method(globalThis, 'fetch', (...[url, init]: Parameters<typeof fetch>) => {
+    const headers = new Headers(init?.headers);
+    if (String(url).endsWith('/refresh')) {
+      presented.push(headers.get('authorization'));
+      isExpired = false;
+    } else if (isExpired) {
+      headers.set('authorization', 'Bearer expired');
+    }
+    return fetch(url, { ...init, headers });
+  });
+  isExpired = true;
+  assert.equal(await me(client), user.id);
+  isExpired = true;
+  await me(client).catch(() => undefined); // within a minute, the server repeats the rejected access token
+  assert.deepEqual(presented, [`Bearer ${refresh_token}`, `Bearer ${refresh_token}`]);
+});
+
 test('a logout fails while the storage retains the session', async (t) => {
   const disk = new Map<string, string>();
   const items = createItems(disk);

@@ -17,6 +17,7 @@
  * the same new tokens. After that, it is accepted until a newer token of its session has been used, because the
  * response may have been lost. The new tokens then have the same ids, but later times. Any other reuse means that the
  * token was copied. The server cannot tell the legitimate client from the attacker, so it revokes the session.
+ * For a guest, only the use of a newer refresh token counts, because the client may have failed to store it.
  *
  * A revocation enters memory only when it is committed. Otherwise a failed commit would leave a session that this node
  * alone rejects, including the retry of its logout.

@@ -587,6 +587,9 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice j
         return invalid(err);
     }
     claims.epoch = user.token_epoch;
+    if (kind == KL_TOKEN_ACCESS && user.auth_type == KL_AUTH_ANONYMOUS) {
+        claims.rotation = 0; /* must not supersede the previous refresh token, which may be the only stored one */
+    }
     *ret_claims = claims;
     *ret_user = user;
     return KL_OK;

@@ -214,7 +214,10 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
    */
   async function refresh({ refresh_token: token, user: owner }: LoginResponse): Promise<void> {
     const isObsolete = () => current()?.refresh_token !== token;
-    const options = { token, repeatable: true, isObsolete };
+    // A guest renews with the stored token, which is the only way back into the account, until a newer one is stored.
+    const saved = parse(stored);
+    const isSameGuest = owner.is_anonymous && accountOf(saved?.user) === accountOf(owner);
+    const options = { token: isSameGuest ? saved!.refresh_token : token, repeatable: true, isObsolete };
     const next = await postAuth('refresh', undefined, options).catch((error: KalamError) => {
       if (!isUnauthorized(error) && !isObsolete()) {
         throw error;

@@ -5,10 +5,13 @@ import { addGroup, startGroups, stopGroups } from '../lib/groups.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { authOk, clientOf, type Session } from '../lib/signup.js';
+import { authConfig, refreshInSupabase } from '../lib/supabase_auth.js';
 import { test } from '../lib/test.js';
 
 const clock = adjustableClock();
 const options = { env: clock.env, config: { 'auth.allow_anonymous': true } };
+const ann = { user: 'ann', password: 'Long-Enough-7!' };
+const CREATE_ANN = `CREATE USER ann WITH PASSWORD '${ann.password}'`;
 let hours = 0;
 const advance = (more = 0.02) => clock.set((hours += more));
 
@@ -23,8 +26,9 @@ test('a refresh can be repeated until one of the new tokens has been used', {
 }, async (t) => {
   const server = await Server.start(options);
   t.after(() => server.stop());
+  await server.root().ok(CREATE_ANN);
   for (const used of ['access', 'access before a restart', 'refresh', 'refresh before a crash']) {
-    const first = await authOk(server, 'anonymous', {});
+    const first = await authOk(server, 'login', ann);
     await refresh(server, first);
     advance();
     await clientOf(server, first).ok('SELECT 1');
@@ -48,11 +52,32 @@ test('a refresh can be repeated until one of the new tokens has been used', {
   }
 });
 
+test("a guest's refresh token works until the next one is used", { singleGroup: 'clock jump' }, async (t) => {
+  const server = await Server.start({ ...options, config: { ...authConfig, ...options.config } });
+  t.after(() => server.stop());
+  for (const renew of [refresh, refreshInSupabase]) {
+    const stored = await authOk(server, 'anonymous', {});
+    await clientOf(server, await renew(server, stored)).ok('SELECT 1');
+    advance();
+    await clientOf(server, await renew(server, stored)).ok('SELECT 1');
+    await server.restart();
+    advance(48);
+    const second = await renew(server, stored);
+    const third = await renew(server, second);
+    assert.deepEqual([second.status, third.status], [200, 200]);
+
+    advance();
+    assert.notEqual((await renew(server, stored)).status, 200);
+    assert.equal((await refresh(server, third)).status, 401);
+  }
+});
+
 test('the use of an access token in another group counts', { list: 'test-long' }, async (t) => {
   const cluster = await startGroups([1], options.config, options);
   t.after(() => stopGroups(cluster));
   const other = (await addGroup(cluster, 1, { env: clock.env }))[0]!;
-  const first = await authOk(other, 'anonymous', {});
+  await other.root().ok(CREATE_ANN);
+  const first = await authOk(other, 'login', ann);
   await refresh(other, first);
   advance();
   await clientOf(other, await refresh(other, first)).ok('SELECT 1');

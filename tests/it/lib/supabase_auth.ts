@@ -5,8 +5,8 @@ import { findLeader, startCluster } from './cluster.js';
 import { startGroups } from './groups.js';
 import { eventually } from './random.js';
 import { type Config, Server } from './server.js';
-import { mailsTo } from './signup.js';
-import { supabaseConfig } from './supabase.js';
+import { mailsTo, type Session } from './signup.js';
+import { publishableKey, supabaseConfig } from './supabase.js';
 
 export const password = 'Long-Enough-7!';
 export const newPassword = 'Another-One-8!';
@@ -16,6 +16,13 @@ export const authConfig: Config = {
   'auth.allow_anonymous': true,
   'supabase.user_sql': true,
 };
+
+/** Exchanges a refresh token at /auth/v1, and returns the new session with the HTTP status. */
+export async function refreshInSupabase({ url }: Server, { refresh_token }: Pick<Session, 'refresh_token'>) {
+  const request = { method: 'POST', headers: { apikey: publishableKey }, body: JSON.stringify({ refresh_token }) };
+  const response = await fetch(`${url}/auth/v1/token?grant_type=refresh_token`, request);
+  return { ...((await response.json()) as Session), status: response.status };
+}
 
 /** Each function returns the nodes of a new deployment. Clients use the first. */
 export const deployments: Record<string, (config: Config) => Promise<Server[]>> = {
