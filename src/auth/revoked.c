@@ -10,8 +10,9 @@
  * number of tokens that can be issued in one refresh lifetime. Expired sessions are purged when another one is revoked,
  * at most once a minute. Used tokens are purged through the due list (expiry.h).
  *
- * A guest's refresh token does not expire, but its revocation has the ordinary lifetime too. Revoking the session also
- * increments the account's token_epoch, which rejects the token permanently and, unlike this list, is in backups.
+ * A guest's refresh token usually does not expire, but its revocation has the ordinary lifetime too. Revoking a guest's
+ * session also increments the account's token_epoch, which rejects the token permanently and, unlike this list, is
+ * restored from backups.
  *
  * A refresh token is single-use. It may be presented again within a minute, as by a second browser tab, and then yields
  * the same new tokens. After that, it is accepted until a newer token of its session has been used, because the
@@ -201,9 +202,9 @@ static enum kl_rc find_other_session(void *ctx, const struct kl_login *l) {
     return memcmp(l->grant.session, g->session, sizeof(g->session)) == 0 ? KL_OK : KL_E_EXISTS;
 }
 
-/* Makes the account reject a session's unlimited tokens after their revocation has expired, by incrementing a guest's
- * token_epoch in the batch. Returns false if that would end another session, or if the account cannot be read. */
-static bool end_unlimited_tokens(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user, struct kl_grant grant) {
+/* Makes a guest's account reject a session's tokens without their revocation, by incrementing its token_epoch in the
+ * batch. Returns false if that would end another session, or if the account cannot be read. */
+static bool end_guest_tokens(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user, struct kl_grant grant) {
     struct kl_user u;
     struct kl_err ignored = {0};
     kl_auto_arena arena;
@@ -237,7 +238,7 @@ void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_t
 
     int64_t token_end_s = is_token ? claims->expires_s : 0;
     const bool is_unlimited = is_unlimited_token(claims) || session_end_s - now > KL_AUTH__UNLIMITED_S / 2;
-    if (is_unlimited && end_unlimited_tokens(t, b, claims->subject, grant)) {
+    if (end_guest_tokens(t, b, claims->subject, grant) && is_unlimited) {
         session_end_s = 0;
         token_end_s = is_unlimited_token(claims) ? 0 : token_end_s;
     }

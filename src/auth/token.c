@@ -6,13 +6,14 @@
  *           | token_type: access or refresh | jti: 32 hex digits
  *           | sid: id of the session from login to logout, 32 hex digits | epoch: the user's token_epoch at issue
  *           | rotation: number of refreshes since the login; omitted if 0
+ *           | proof: in a refresh token with the role user, a second signature (guest_keys.h)
  *           | for Supabase's clients: the role "authenticated", which means user, and the claims of put_profile
  *   mac     HMAC-SHA-256(secret, everything before the last dot)
  *
- * Verification computes the encoded signature and compares it in constant time before parsing anything. The JSON parser
- * therefore sees only input from a holder of the secret, and even the unused bits of the last base64 digit must match.
- * After that, `alg` must be HS256, `crit` must be absent, the issuer must be trusted, and the timestamps must be valid,
- * with 60 seconds of leeway.
+ * Verification computes the encoded signature and compares it in constant time, so even the unused bits of the last
+ * base64 digit must match. Only the refresh token of a restored guest may have a valid proof instead. After that, `alg`
+ * must be HS256, `crit` must be absent, the issuer must be trusted, and the timestamps must be valid, with 60 seconds
+ * of leeway.
  *
  * A token issued by another program that shares the secret may lack jti, sid and epoch. If it has no jti of 32 hex
  * digits, its id is the first 128 bits of the SHA-256 of the signed text, so that it can be revoked like any other
@@ -21,6 +22,7 @@
  *
  * All functions may be called from any thread, because each call works on a copy of the keyed MAC context. */
 #include "auth/expiry.h"
+#include "auth/guest_keys.h"
 #include "auth/internal.h"
 #include "auth/password_account.h"
 #include "auth/peek.h"
@@ -34,6 +36,7 @@
 
 #define MAC_BYTES 32
 #define MAC_TEXT 43 /* length of the token's signature in base64url characters */
+#define PROOF_KEY_USE "proof of refresh tokens"
 #define ISSUER "kalamdb"
 #define FOREIGN_TOKEN_MAX (8u << 10) /* another issuer's claims become the session's, whose size is limited */
 #define HEADER "{\"alg\":\"HS256\",\"typ\":\"JWT\"}"
@@ -305,6 +308,23 @@ static void put_claims(struct kl_buf *out, const struct kl_token_claims *c, cons
         c->id, c->session, c->epoch);
 }
 
+static bool add_proof(struct kl_tokens *t, struct kl_buf *claims) {
+    uint8_t keys[2][32];
+    kl_tokens_derive(t, PROOF_KEY_USE, keys[0], keys[1]);
+    bool is_signed = kl_auth__proof_add(keys[0], claims);
+    OPENSSL_cleanse(keys, sizeof(keys));
+    return is_signed;
+}
+
+void kl_tokens_guest_keys(
+    struct kl_tokens *t, char ret[KL_GUEST_KEY_LEN + 1], char ret_previous[KL_GUEST_KEY_LEN + 1]) {
+    uint8_t keys[2][32];
+    kl_tokens_derive(t, PROOF_KEY_USE, keys[0], keys[1]);
+    kl_auth__proof_public_key(keys[0], ret);
+    kl_auth__proof_public_key(keys[1], ret_previous);
+    OPENSSL_cleanse(keys, sizeof(keys));
+}
+
 /* Sets claims->expires_s, and then encodes and signs the token and appends it to `out`. Returns KL_E_INTERNAL if the
  * token is too large or cannot be signed. */
 static enum kl_rc write_token(
@@ -315,11 +335,13 @@ static enum kl_rc write_token(
     struct kl_buf json = {0}, text = {0};
     char mac[MAC_TEXT];
     put_claims(&json, claims, profile);
+    /* A member's token has a proof too, because a recovery may lose the sign-up of a former guest. */
+    bool ok = claims->kind != KL_TOKEN_REFRESH || claims->role != KL_ROLE_USER || add_proof(t, &json);
     kl_base64_encode(&text, KL_S(HEADER), true);
     kl_buf_putc(&text, '.');
     kl_base64_encode(&text, kl_buf_view(&json), true);
-    bool ok = !json.failed && !text.failed && text.len + 1 + MAC_TEXT <= KL_AUTH_TOKEN_MAX &&
-              sign(t->mac, kl_buf_view(&text), mac);
+    ok = ok && !json.failed && !text.failed && text.len + 1 + MAC_TEXT <= KL_AUTH_TOKEN_MAX &&
+         sign(t->mac, kl_buf_view(&text), mac);
     if (ok) {
         kl_buf_slice(out, kl_buf_view(&text));
         kl_buf_putc(out, '.');
@@ -382,7 +404,11 @@ struct parts {
     struct kl_slice header, claims, mac, text; /* `text` is the signed part: the header and the claims */
 };
 
+/* Returns false unless the token has three parts, and its length and that of its signature are valid. */
 static bool split(struct kl_slice jwt, struct parts *ret) {
+    if (jwt.len == 0 || jwt.len > KL_AUTH_TOKEN_MAX) {
+        return false;
+    }
     const char *end = jwt.ptr + jwt.len;
     const char *first = memchr(jwt.ptr, '.', jwt.len);
     const char *second = first ? memchr(first + 1, '.', (size_t)(end - first - 1)) : NULL;
@@ -393,7 +419,7 @@ static bool split(struct kl_slice jwt, struct parts *ret) {
     ret->claims = kl_slice(first + 1, (size_t)(second - first - 1));
     ret->mac = kl_slice(second + 1, (size_t)(end - second - 1));
     ret->text = kl_slice(jwt.ptr, (size_t)(second - jwt.ptr));
-    return true;
+    return ret->mac.len == MAC_TEXT;
 }
 
 /* Decodes a base64url part of a token into the arena. The result's ptr is NULL if the part is not valid JSON. */
@@ -517,8 +543,8 @@ static enum kl_rc read_claims(struct kl_tokens *t, const struct parts *p, struct
     return check_times(claims, ret, err);
 }
 
-/* Returns KL_OK if the token was signed with the current or the previous secret. */
-static enum kl_rc check_signature(struct kl_tokens *t, const struct parts *p, struct kl_err *err) {
+/* Returns KL_OK if the token was signed with the current or the previous secret, and otherwise KL_E_NOT_FOUND. */
+static enum kl_rc find_secret(struct kl_tokens *t, const struct parts *p, struct kl_err *err) {
     const EVP_MAC_CTX *keys[] = {t->mac, t->previous_mac};
     for (size_t i = 0; i < KL_LEN(keys) && keys[i]; i++) {
         char mac[MAC_TEXT];
@@ -529,21 +555,31 @@ static enum kl_rc check_signature(struct kl_tokens *t, const struct parts *p, st
             return KL_OK;
         }
     }
-    return invalid(err);
+    return KL_E_NOT_FOUND;
 }
 
-/* Splits a token into its parts, and checks its signature. */
-static enum kl_rc split_signed(struct kl_tokens *t, struct kl_slice jwt, struct parts *ret, struct kl_err *err) {
-    if (jwt.len == 0 || jwt.len > KL_AUTH_TOKEN_MAX || !split(jwt, ret) || ret->mac.len != MAC_TEXT) {
+bool kl_tokens_is_own(struct kl_tokens *t, struct kl_slice jwt) {
+    struct parts p;
+    return split(jwt, &p) && find_secret(t, &p, NULL) == KL_OK;
+}
+
+/* Splits a token into its parts, and checks its signature or its proof. */
+static enum kl_rc split_signed(
+    struct kl_tokens *t, struct kl_slice jwt, struct kl_arena *arena, struct parts *ret, struct kl_err *err) {
+    if (!split(jwt, ret)) {
         return invalid(err);
     }
-    return check_signature(t, ret, err);
+    enum kl_rc rc = find_secret(t, ret, err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    return kl_auth__proof_is_valid(t->store, decode_part(ret->claims, arena), arena) ? KL_OK : invalid(err);
 }
 
 enum kl_rc kl_tokens_verify(
     struct kl_tokens *t, struct kl_slice jwt, struct kl_arena *arena, struct kl_token_claims *ret, struct kl_err *err) {
     struct parts p;
-    KL_TRY(split_signed(t, jwt, &p, err));
+    KL_TRY(split_signed(t, jwt, arena, &p, err));
     if (!header_valid(p.header, arena)) {
         return invalid(err);
     }
@@ -558,7 +594,7 @@ enum kl_rc kl_tokens_verify(
 
 struct kl_slice kl_tokens_peek(struct kl_tokens *t, struct kl_slice jwt, const char *claim, struct kl_arena *arena) {
     struct parts p;
-    if (split_signed(t, jwt, &p, NULL) != KL_OK) {
+    if (split_signed(t, jwt, arena, &p, NULL) != KL_OK) {
         return KL_SLICE_NONE;
     }
     return kl_json_text(decode_part(p.claims, arena), claim, arena);

@@ -18,6 +18,7 @@
 #include "admin/backup/schedule.h"
 #include "admin/backup/signing_secret.h"
 #include "admin/state.h"
+#include "base/format.h"
 #include "modules/connectors/connector.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
@@ -255,6 +256,9 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
         KL_TRY(write_namespaces(j, info, err));
         KL_TRY(write_storages(j, err));
         KL_TRY(kl__origin_describe(j->run.engine, write_origin, j, &info->database, err));
+    }
+    if (is_main && KL_WRITES(KL_FORMAT_0_4)) {
+        KL_TRY(kl__backup_guest_key(j->run.engine, &j->arena, &info->guest_key, err));
     }
     info->ids = j->ids =
         KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->at.cat) + kl_cat_n_topics(j->at.cat) + 1);

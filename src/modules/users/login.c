@@ -5,6 +5,7 @@
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
 #include "auth/directory.h"
+#include "auth/guest_keys.h"
 #include "base/format.h"
 #include "catalog/account_table.h"
 #include "catalog/bucket_tables.h"
@@ -225,8 +226,13 @@ static enum kl_rc apply_refresh(struct op_run *r, struct kl__shard *s) {
         reject_login(r->op, rc, "unauthorized", "%s", err.msg);
         return KL_OK;
     }
-    return rc == KL_OK ? record_session(r, s, r->claims[0].issued_s * 1000000)
-                       : kl_fail_state(&r->change.cmd.err, rc, err.state, "%s", err.msg);
+    if (rc != KL_OK) {
+        return kl_fail_state(&r->change.cmd.err, rc, err.state, "%s", err.msg);
+    }
+    if (r->op->record.auth_type == KL_AUTH_ANONYMOUS && kl_tokens_is_own(r->engine->options.tokens, r->op->token)) {
+        KL_TRY(kl_guest_keys_remove(s->batch, r->op->record.id, &r->change.cmd.err));
+    }
+    return record_session(r, s, r->claims[0].issued_s * 1000000);
 }
 
 /* Revokes a session, unless it is the caller's. */

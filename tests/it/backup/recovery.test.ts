@@ -91,3 +91,102 @@ test('an adoption resumes the jobs that a restore has stopped, except after TO T
   await run(plain, `ALTER ORIGINAL '${database}' IS GONE`);
   assert.deepEqual(await activeJobs(plain), ['dismissed', 'of late', 'reminders']);
 });
+
+// ---- guests ----
+
+const guestConfig = { ...authConfig, 'auth.confirm_email': false };
+const refresh = (server: Server, { refresh_token }: Pick<Session, 'refresh_token'>) =>
+  callAuth(server, 'refresh', {}, bearer(refresh_token));
+const statusOf = async (...call: Parameters<typeof refresh>) => (await refresh(...call)).http;
+
+/** Changes the claims of a refresh token, and signs it with `key`. */
+function forge({ refresh_token }: Session, changes: object, key: string) {
+  const [header, claims] = refresh_token.split('.');
+  const changed = JSON.stringify({ ...JSON.parse(Buffer.from(claims, 'base64url').toString()), ...changes });
+  const text = `${header}.${Buffer.from(changed).toString('base64url')}`;
+  return { refresh_token: `${text}.${createHmac('sha256', key).update(text).digest('base64url')}` };
+}
+
+for (const days of [0, 30]) {
+  test(`guests keep their sessions without the secret, unless they were revoked (auth.session_days = ${days})`, {
+    singleGroup: 'server internals',
+  }, async (t) => {
+    const dir = makeTempDir();
+    const options = { config: { ...guestConfig, 'auth.session_days': days } };
+    const [lost, second, third] = await Promise.all([start(t, options), start(t, options), start(t, options)]);
+    const guest = () => authOk(lost, 'anonymous', {});
+    const logout = (server: Server, token: string) => authOk(server, 'logout', {}, bearer(token));
+    const signUp = (email: string, headers = {}) =>
+      authOk(lost, 'signup', { email, password: 'Long-Enough-7!' }, headers);
+    await lost.root().ok('CREATE USER TABLE notes (body TEXT)');
+    const [writer, away, supabase, leaving, endedBefore, endedAfter] = await Promise.all(
+      Array.from({ length: 6 }, guest),
+    );
+    const member = (await signUp('ann@example.org')).session!;
+    await clientOf(lost, writer).ok("INSERT INTO notes VALUES ('my novel')");
+    await logout(lost, endedBefore.access_token);
+    const backup = await backUp(lost.root(), createSchedule(dir));
+    const renewed = await refresh(lost, await refresh(lost, writer));
+    const newcomer = await guest();
+    await logout(lost, endedAfter.access_token);
+    await lost.stop();
+
+    // The second restore finds the accounts, and must add the revocation in the log.
+    assert.equal(await statusOf(second, renewed), 401);
+    assert.match(await run(second.root(), `RESTORE DATABASE FROM '${backup}' WITHOUT LOG`), /except those of guests/);
+    assert.equal(await statusOf(second, renewed), 200);
+    await run(second.root(), `RESTORE DATABASE FROM '${backup}' TO LATEST`);
+    await logout(second, leaving.refresh_token);
+    for (const session of [endedBefore, endedAfter, leaving, member]) {
+      assert.deepEqual(
+        [await statusOf(second, session), (await refreshInSupabase(second, session)).status],
+        [401, 400],
+      );
+    }
+    assert.deepEqual(
+      [await statusOf(second, newcomer), (await refreshInSupabase(second, supabase)).status],
+      [200, 200],
+    );
+    assert.equal((await clientOf(second, renewed).sql('SELECT 1')).http, 401);
+    assert.equal((await clientOf(second, { ...away, access_token: away.refresh_token }).sql('SELECT 1')).http, 401);
+
+    // Neither the backup nor another token suffices to create a token.
+    const { guest_key } = JSON.parse(readFileSync(`${backup}/backup.json`, 'utf8'));
+    for (const changes of [{ epoch: 1 }, { sub: away.user.id }, { sub: away.user.id, proof: undefined }]) {
+      assert.equal(await statusOf(second, forge(endedAfter, changes, guest_key)), 401);
+    }
+
+    // The lost server's key is removed once the guest has presented a token of the new one.
+    const keyOf = ({ user }: Session) =>
+      second.root().value('SELECT auth_data IS NOT NULL FROM system.users WHERE user_id = $1', [user.id]);
+    const returned = await refresh(second, renewed);
+    assert.equal(await keyOf(writer), true);
+    const current = await refresh(second, returned);
+    assert.deepEqual([await keyOf(writer), await statusOf(second, renewed)], [false, 401]);
+
+    // After another recovery, the tokens of both lost servers work.
+    await run(second.root(), `BACKUP DATABASE TO '${dir}/second'`);
+    await run(third.root(), `RESTORE DATABASE FROM '${dir}/second'`);
+    assert.deepEqual(await clientOf(third, await refresh(third, current)).rows('SELECT body FROM notes'), [
+      ['my novel'],
+    ]);
+    assert.deepEqual([await statusOf(third, away), await statusOf(third, leaving)], [200, 401]);
+  });
+}
+
+test("a guest's session moves with its tenant, but an own backup does not revive a replaced secret", {
+  singleGroup: 'server internals',
+}, async (t) => {
+  const dir = makeTempDir();
+  const [source, target] = await Promise.all([start(t, { config: guestConfig }), start(t, { config: guestConfig })]);
+  const guest = await authOk(source, 'anonymous', {});
+  await run(source.root(), `BACKUP USER '${guest.user.id}' TO '${dir}/tenant'`);
+  await run(source.root(), `BACKUP DATABASE TO '${dir}/all'`);
+  await run(target.root(), `RESTORE DATABASE FROM '${dir}/tenant'`);
+  assert.equal(await statusOf(target, guest), 200);
+
+  source.configure({ 'auth.jwt_secret': 'a secret that has not leaked'.repeat(2) });
+  await source.restart();
+  await run(source.root(), `RESTORE DATABASE FROM '${dir}/all'`);
+  assert.equal(await statusOf(source, guest), 401);
+});

@@ -11,6 +11,7 @@
 #include "admin/backup/restore/names.h"
 #include "admin/backup/restore/replay.h"
 #include "admin/backup/schedule.h"
+#include "admin/backup/signing_secret.h"
 #include "auth/identity.h"
 #include "auth/password_account.h"
 #include "auth/self_deleted.h"
@@ -20,7 +21,6 @@
 #include "ddl/dependents.h"
 #include "modules/connectors/secrets.h"
 #include "modules/topics/topics.h"
-#include "modules/users/guests.h"
 #include "modules/users/users.h"
 #include "oidc/link.h"
 #include "storage/writer/cursors.h"
@@ -524,10 +524,8 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     if (j->run.replay != NULL && j->ns.len == 0) {
         KL_TRY(kl__replay_changed_logins(j->run.replay, revoke_login, c, err));
     }
+    KL_TRY(kl__restore_guests(&j->run, c->batch, err));
     KL_TRY(kl__restore_tokens(&j->run, c->batch, err));
-    if (j->run.users.n > 0) {
-        kl__guests_restart_scan(c->batch);
-    }
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
     return kl__restore_close_tables(c, err);
 }

@@ -6,11 +6,11 @@
 #include "modules/users/users.h"
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/names.h"
+#include "admin/backup/signing_secret.h"
 #include "auth/identity.h"
 #include "auth/self_deleted.h"
 #include "ddl/ddl.h"
 #include "modules/users/erasure/erasure.h"
-#include "modules/users/guests.h"
 #include "oidc/link.h"
 
 #include <stdio.h>
@@ -122,7 +122,7 @@ static enum kl_rc op_create(struct kl__ddl_change *c, struct kl_err *err) {
     for (size_t i = 0; i < run->users.n; i++) {
         KL_TRY(create_account(run, c->batch, &run->users.items[i], err));
     }
-    kl__guests_restart_scan(c->batch);
+    KL_TRY(kl__restore_guests(run, c->batch, err));
     return kl__restore_tokens(run, c->batch, err);
 }
 
