@@ -259,6 +259,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     }
     if (is_main && KL_WRITES(KL_FORMAT_0_4)) {
         KL_TRY(kl__backup_guest_key(j->run.engine, &j->arena, &info->guest_key, err));
+        KL_TRY(kl__origins_adopted(j->run.engine, &j->arena, &info->adopted, err));
     }
     info->ids = j->ids =
         KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->at.cat) + kl_cat_n_topics(j->at.cat) + 1);

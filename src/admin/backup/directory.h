@@ -62,6 +62,7 @@ struct kl_backup_info {
     uint64_t database;       /* id of the database (storage/files/origins.h); 0 in a part */
     uint32_t signing_digest; /* see signing_secret.h; 0 if unknown */
     const char *guest_key;   /* the public key of auth/guest_keys.h; NULL if unknown */
+    const char *adopted;     /* ids of the origins that were declared to be gone, in hex and with spaces; may be NULL */
     /* The following fields are needed to replay the backup's log (log_dir.h). */
     uint64_t position; /* log position at or before the snapshot; 0 if unknown */
     /* id of the cluster's Raft log if `position` refers to that log; 0 if it refers to the store's write-ahead log */

@@ -6,6 +6,7 @@
 #include "admin/backup/listing.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_end.h"
+#include "admin/backup/origin.h"
 #include "admin/backup/parts.h"
 #include "admin/backup/schedule.h"
 #include "ddl/ddl.h"
@@ -20,6 +21,7 @@
 #include <unistd.h>
 
 #define DIRECTORIES_MAX 20000 /* twice the number of backups that a schedule tracks */
+#define MAKERS_MAX 100        /* limits the recursion over their adoptions */
 #define LISTING_NS (600 * INT64_C(1000000000))
 #define FIRST_FILE KL_BACKUP__DATA "/000001"
 
@@ -328,18 +330,39 @@ enum kl_rc kl__backups_show(struct kl__ddl *d, const struct kl_backup_rules *rul
 
 /* ---- FROM SCHEDULE ---- */
 
-/* The result of reading the manifests of a schedule's backups, from the newest to the oldest. */
+/* A database that has made some of the schedule's backups. */
+struct maker {
+    uint64_t id;
+    size_t newest;    /* position of its newest backup in the listing */
+    int64_t first_us; /* time of its oldest backup */
+    char *adopted;    /* kl_backup_info.adopted of its newest backup, or an empty string; owned */
+    /* the database that has adopted this one, if that is the chosen one or has a successor too; otherwise NULL */
+    const struct maker *successor;
+};
+
+/* The result of reading the manifests of a schedule's backups. */
 struct survey {
-    struct kl_map databases;     /* set of the ids of the databases that have made them */
-    struct kl_buf description;   /* each of these databases, with its newest backup */
-    const char *newest_complete; /* a name of the listing, or NULL */
-    struct kl_err problem;       /* of the newest backup, unless that is newest_complete */
-    size_t n_unknown;            /* number of the finished backups whose database is unknown */
+    struct maker *makers; /* ordered by their newest backups, from the newest to the oldest */
+    size_t n_makers, cap_makers;
+    struct kl_err problem; /* of the newest backup that cannot be read */
+    size_t problem_end;    /* position of that backup in the listing plus 1, or 0 if there is none */
+    size_t n_unknown;      /* number of the finished backups whose database is unknown */
 };
 
 static void survey_deinit(struct survey *s) {
-    kl_map_deinit(&s->databases);
-    kl_buf_deinit(&s->description);
+    for (size_t i = 0; i < s->n_makers; i++) {
+        free(s->makers[i].adopted);
+    }
+    free(s->makers);
+}
+
+static struct maker *find_maker(const struct survey *s, uint64_t id) {
+    for (size_t i = 0; i < s->n_makers; i++) {
+        if (s->makers[i].id == id) {
+            return &s->makers[i];
+        }
+    }
+    return NULL;
 }
 
 /* Reads all manifests of the listing into the zeroed *s. */
@@ -348,36 +371,103 @@ static enum kl_rc survey_backups(const struct listing *l, struct survey *s, stru
         auto_entry x = {0};
         KL_TRY(entry_open(l, l->names[i], &x, err));
         if (x.backup == NULL) {
-            s->problem = i == l->n_names - 1 ? x.problem : s->problem;
+            s->problem = s->problem_end == 0 ? x.problem : s->problem;
+            s->problem_end = KL_MAX(s->problem_end, i + 1);
             s->n_unknown += x.status != INCOMPLETE;
             continue;
         }
-        s->newest_complete = s->newest_complete != NULL ? s->newest_complete : l->names[i];
-        const uint64_t database = kl_backup_info(x.backup)->database;
-        if (kl_map_put(&s->databases, kl_slice(&database, sizeof(database)), s) == NULL) {
-            kl_buf_printf(&s->description, "%s%016" PRIx64 " (newest: %s)", s->description.len > 0 ? ", " : "",
-                database, l->names[i]);
+        const struct kl_backup_info *info = kl_backup_info(x.backup);
+        struct maker *m = find_maker(s, info->database);
+        if (m == NULL && s->n_makers == MAKERS_MAX) {
+            return kl_fail(err, KL_E_TOO_LARGE, "more than %d databases have backups of schedule \"%.*s\"", MAKERS_MAX,
+                KL_FMT(l->schedule));
         }
+        if (m == NULL) {
+            KL_GROW(s->makers, s->cap_makers, s->n_makers + 1);
+            m = &s->makers[s->n_makers++];
+            *m = (struct maker){
+                .id = info->database, .newest = i, .adopted = kl_xstrdup(info->adopted != NULL ? info->adopted : "")};
+        }
+        m->first_us = info->taken_us;
     }
     return KL_OK;
 }
 
-/* Fails unless the newest backup is complete, and no other database has made one of the backups. */
-static enum kl_rc check_survey(const struct listing *l, const struct survey *s, struct kl_err *err) {
-    if (s->databases.count > 1) {
-        kl_fail(err, KL_E_EXEC, "%zu databases have backups of schedule \"%.*s\": %.*s", s->databases.count,
-            KL_FMT(l->schedule), KL_FMT(kl_buf_view(&s->description)));
-        kl_err_hint(err, "A restored copy has its own id. Choose a backup with SHOW BACKUPS, and use its path.");
-        return KL_E_EXEC;
+/* Sets the successor of each database that `m` has adopted, directly or through others. */
+static void link_predecessors(const struct survey *s, const struct maker *chosen, const struct maker *m) {
+    for (struct maker *other = s->makers; other < s->makers + s->n_makers; other++) {
+        kl_autofree char *id = kl_xprintf("%016" PRIx64 " ", other->id);
+        if (other != chosen && other->successor == NULL && strstr(m->adopted, id) != NULL) {
+            other->successor = m;
+            link_predecessors(s, chosen, other);
+        }
     }
-    if (s->newest_complete == l->names[l->n_names - 1]) {
-        return KL_OK;
+}
+
+/* Sets *ret to true if a database has written a backup or its log after the first backup of its successor. */
+static enum kl_rc outlives_successor(const struct listing *l, const struct maker *m, bool *ret, struct kl_err *err) {
+    auto_entry x = {0};
+    int64_t end_us = 0;
+    KL_TRY(entry_open(l, l->names[m->newest], &x, err));
+    if (x.backup != NULL) { /* the retention of the schedule may have deleted it since the survey */
+        enum kl_rc rc = kl__backup_log_end(l->engine, x.location, x.backup, l->until, &end_us, &x.problem);
+        KL_TRY(rc == KL_OK ? KL_OK : record_problem(&x, rc, err));
+        end_us = KL_MAX(end_us, kl_backup_info(x.backup)->taken_us);
     }
+    *ret = end_us > m->successor->first_us;
+    return KL_OK;
+}
+
+static enum kl_rc fail_ambiguous(const struct listing *l, const struct survey *s, struct kl_err *err) {
+    kl_auto_buf list = {0};
+    for (const struct maker *m = s->makers; m < s->makers + s->n_makers; m++) {
+        kl_buf_printf(&list, "%s%016" PRIx64 " (newest: %s)", list.len > 0 ? ", " : "", m->id, l->names[m->newest]);
+    }
+    kl_fail(err, KL_E_EXEC, "%zu databases have backups of schedule \"%.*s\": %.*s", s->n_makers, KL_FMT(l->schedule),
+        KL_FMT(kl_buf_view(&list)));
+    kl_err_hint(err, "None is known to have replaced all others. Choose a backup with SHOW BACKUPS, and use its path.");
+    return KL_E_EXEC;
+}
+
+/* Chooses this database if it has made a backup, and otherwise the one with the newest backup. Fails unless it has
+ * replaced all others. Having a backup is not enough, because a new server may have backed up its empty database. */
+static enum kl_rc choose_maker(
+    const struct listing *l, const struct survey *s, const struct maker **ret, struct kl_err *err) {
+    uint64_t own_id;
+    KL_TRY(kl__database_id(l->engine, &own_id, err));
+    struct maker *own = own_id != 0 ? find_maker(s, own_id) : NULL;
+    if (own != NULL) { /* the manifests of format 28 and earlier do not name the adopted databases */
+        kl_auto_arena arena;
+        kl_arena_init(&arena, 0);
+        const char *adopted;
+        KL_TRY(kl__origins_adopted(l->engine, &arena, &adopted, err));
+        free(own->adopted);
+        own->adopted = kl_xstrdup(adopted != NULL ? adopted : "");
+    }
+
+    const struct maker *chosen = own != NULL ? own : s->makers;
+    link_predecessors(s, chosen, chosen);
+    for (const struct maker *m = s->makers; m < s->makers + s->n_makers; m++) {
+        bool is_rival = m != chosen && m->successor == NULL;
+        if (own == NULL && m->successor != NULL) {
+            KL_TRY(outlives_successor(l, m, &is_rival, err));
+        }
+        if (is_rival) {
+            return fail_ambiguous(l, s, err);
+        }
+    }
+    *ret = chosen;
+    return KL_OK;
+}
+
+/* Fails because of a backup that cannot be read, and is newer than those of `chosen`, which may be NULL. */
+static enum kl_rc fail_unreadable(
+    const struct listing *l, const struct survey *s, const struct maker *chosen, struct kl_err *err) {
     kl_fail(
         err, KL_E_EXEC, "cannot use the newest backup of schedule \"%.*s\": %s", KL_FMT(l->schedule), s->problem.msg);
-    if (s->newest_complete != NULL) {
+    if (chosen != NULL) {
         kl_err_hint(err, "To use the older backup %s instead, name its path. SHOW BACKUPS shows where its log ends.",
-            s->newest_complete);
+            l->names[chosen->newest]);
     }
     return KL_E_EXEC;
 }
@@ -400,13 +490,20 @@ enum kl_rc kl__backups_find_newest(
 
     __attribute__((cleanup(survey_deinit))) struct survey s = {0};
     KL_TRY(survey_backups(&l, &s, err));
-    KL_TRY(check_survey(&l, &s, err));
+    const struct maker *chosen = NULL;
+    KL_TRY(s.n_makers > 0 ? choose_maker(&l, &s, &chosen, err) : KL_OK);
+    if (chosen == NULL || s.problem_end > chosen->newest) {
+        return fail_unreadable(&l, &s, chosen, err);
+    }
+    if (chosen != s.makers) {
+        kl__run_add_warning(d->run, "an original that was declared to be gone has a newer backup; see SHOW BACKUPS");
+    }
     if (s.n_unknown > 0) {
         kl_autofree char *warning = kl_xprintf(
             "%zu older backup(s) cannot be read, and may belong to another database; see SHOW BACKUPS", s.n_unknown);
         kl__run_add_warning(d->run, warning);
     }
-    kl_autofree char *location = kl_xprintf("%s%s", l.directory, s.newest_complete);
+    kl_autofree char *location = kl_xprintf("%s%s", l.directory, l.names[chosen->newest]);
     snprintf(ret, KL_BACKUP_PATH_MAX, "%s", location);
     return KL_OK;
 }

@@ -9,6 +9,7 @@
  *     "database": "0123456789abcdef",  the id of the database; absent in a part
  *     "signing": 123456789,            see signing_secret.h; optional
  *     "guest_key": "0123..",           see auth/guest_keys.h; optional
+ *     "adopted": "0123456789abcdef ",  see struct kl_backup_info; optional
  *     "position": 1234, "ids": [7, 9],    see struct kl_backup_info; optional
  *     "log": 5678,                     id of the cluster's log; written only in a cluster
  *     "files": [ {"bytes": 1234, "xxh3": "0123456789abcdef"}, ... ],    data/000001 ...
@@ -98,6 +99,9 @@ void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backu
     }
     if (info->guest_key != NULL) {
         kl_buf_printf(out, "\"guest_key\": \"%s\",\n", info->guest_key);
+    }
+    if (info->adopted != NULL) {
+        kl_buf_printf(out, "\"adopted\": \"%s\",\n", info->adopted);
     }
     kl_buf_printf(out, "\"position\": %" PRIu64 ",\n\"ids\": [", info->position);
     for (size_t i = 0; i < info->n_ids; i++) {
@@ -221,6 +225,7 @@ static bool read_info(struct kl_backup *b, struct kl_slice manifest) {
     int64_t digest;
     a->signing_digest = kl_json_int(manifest, "signing", &digest) ? (uint32_t)digest : 0;
     a->guest_key = kl_json_text(manifest, "guest_key", &b->arena).ptr;
+    a->adopted = kl_json_text(manifest, "adopted", &b->arena).ptr;
     read_position(b, manifest);
     a->namespaces = names;
     a->n_namespaces = (size_t)n;

@@ -95,6 +95,20 @@ enum kl_rc kl__origin_describe(
     return KL_OK;
 }
 
+enum kl_rc kl__origins_adopted(struct kl_engine *e, struct kl_arena *arena, const char **ret, struct kl_err *err) {
+    kl__auto_inheritance h;
+    kl_auto_buf ids = {0};
+    KL_TRY(kl__inheritance_read(e, &h, err));
+    for (const struct kl__inherited *x = h.all; x < h.all + h.n; x++) {
+        if (kl__origin_is_gone(&x->origin) && (x == h.all || x[-1].origin.id != x->origin.id)) {
+            kl_buf_printf(&ids, "%016llx ", (unsigned long long)x->origin.id);
+        }
+    }
+    *ret = ids.len > 0 ? kl_arena_dup(arena, kl_buf_view(&ids)).ptr : NULL;
+    KL_TRY_ALLOC(ids.len == 0 || *ret != NULL, err);
+    return KL_OK;
+}
+
 /* ---- restores ---- */
 
 /* Returns a schedule's location with the id of its storage replaced by the storage's base, because several storages may

@@ -14,6 +14,9 @@ typedef enum kl_rc kl__visit_origin_record(void *ctx, struct kl_slice key, struc
 enum kl_rc kl__origin_describe(
     struct kl_engine *e, kl__visit_origin_record *visit, void *ctx, uint64_t *ret_id, struct kl_err *err);
 
+/* Sets *ret to the value of kl_backup_info.adopted for this database, which is allocated in the arena. */
+enum kl_rc kl__origins_adopted(struct kl_engine *e, struct kl_arena *arena, const char **ret, struct kl_err *err);
+
 /* Lists those of this database's schedules in run->shared_schedules whose locations the origin also uses. Blocks. */
 enum kl_rc kl__restore_find_shared_schedules(struct kl__restore_run *run, struct kl_err *err);
 /* Stores the origins in run->origins, unless the backup is this database's own. Call it in the catalog change that

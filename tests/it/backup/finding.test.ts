@@ -196,14 +196,8 @@ for (const encrypted of [false, true]) {
     root = (await start(t, config)).root();
     await root.ok(register.replace(/TYPE .*/s, definitionOf(store)));
     const [first, , second] = (await root.objects(list)).map((row) => row.database_id);
-    const nameOf = (path: string) => path.split('/').at(-1);
-    const both = new RegExp(
-      `2 databases.*${second} .newest: ${nameOf(continued)}., ${first} .newest: ${nameOf(newest)}`,
-    );
-    await reject(root, verify, both);
-    await reject(root, restore, both);
-    await root.fail('SELECT FROM team.messages', undefined, /does not exist|not found/i);
-    await run(root, restore.replace(/SCHEDULE .*'kalamdb'/, `'${continued}'`));
+    assert.notEqual(first, second);
+    for (const sql of [verify, restore]) assert.ok((await run(root, sql)).includes(continued.split('/').at(-1)!));
     assert.equal(await root.value('SELECT count(*)::INT FROM team.messages'), 5);
     assert.deepEqual(objects, shared);
   });

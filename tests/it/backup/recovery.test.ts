@@ -190,3 +190,78 @@ test("a guest's session moves with its tenant, but an own backup does not revive
   await run(source.root(), `RESTORE DATABASE FROM '${dir}/all'`);
   assert.equal(await statusOf(source, guest), 401);
 });
+
+// ---- FROM SCHEDULE ----
+
+test('FROM SCHEDULE follows repeated recoveries, and rejects backups that are not one lineage', {
+  singleGroup: 'rejected statement',
+}, async (t) => {
+  const dir = makeTempDir();
+  const clock = adjustableClock();
+  let hours = 0;
+  const next = () => {
+    clock.set(++hours); // the name of a backup has only seconds
+    return start(t, { env: clock.env });
+  };
+  const source = (path = dir) => `FROM SCHEDULE nightly IN '${path}'`;
+  const notes = async (root: Client) => (await root.rows('SELECT id FROM notes ORDER BY id')).flat();
+
+  // Each server recovers its predecessor, and adds a row that only its log has.
+  const backups: string[] = [];
+  const fork = makeTempDir();
+  for (const id of [1, 2, 3]) {
+    const server = await next();
+    const root = server.root();
+    if (id === 1) {
+      await root.ok('CREATE SHARED TABLE notes (id INT PRIMARY KEY)');
+    } else {
+      await run(root, `RESTORE DATABASE ${source()} TO LATEST`);
+      await run(root, 'ALTER ORIGINAL IS GONE');
+    }
+    backups.push(await backUp(root, id === 1 ? createSchedule(dir) : 'ALTER BACKUP SCHEDULE nightly RESUME'));
+    await root.ok(`INSERT INTO notes VALUES (${id})`);
+    assert.ok((await run(root, `VERIFY BACKUP ${source()}`)).includes(basename(backups.at(-1)!)));
+    await run(root, `RESTORE TABLE notes ${source()} TO LATEST`);
+    assert.deepEqual(await notes(root), [1, 2, 3].slice(0, id));
+    await server.stop();
+    if (id === 2) cpSync(dir, fork, { recursive: true });
+  }
+  const root = (await next()).root();
+  await run(root, `RESTORE DATABASE ${source()} TO LATEST`);
+  assert.deepEqual(await notes(root), [1, 2, 3]);
+
+  // A wrong clock has made the first server's backup look like the newest one.
+  const ambiguous = new RegExp(`2 databases.* .newest: nightly-2999.*, \\w{16} .newest: ${basename(backups[1])}`);
+  const [first, future] = [`${fork}/${basename(backups[0])}`, `${fork}/nightly-2999-01-01T00-00-00Z`];
+  renameSync(first, future);
+  await root.fail(`VERIFY BACKUP ${source(fork)}`, undefined, ambiguous);
+  renameSync(future, first);
+
+  // A new server has backed up its empty database under the same name.
+  const empty = (await next()).root();
+  await backUp(empty, createSchedule(fork));
+  for (const client of [empty, root]) {
+    await client.fail(`RESTORE DATABASE ${source(fork)} TO LATEST`, undefined, /3 databases have backups/);
+  }
+});
+
+test('FROM SCHEDULE does not prefer a copy to an original that has continued', {
+  singleGroup: 'rejected statement',
+}, async (t) => {
+  const dir = makeTempDir();
+  const clock = adjustableClock();
+  const options = { env: clock.env };
+  const [original, copy, third] = await Promise.all([start(t, options), start(t, options), start(t, options)]);
+  await original.root().ok('CREATE SHARED TABLE notes (id INT PRIMARY KEY)');
+  const backup = await backUp(original.root(), createSchedule(dir));
+  await run(copy.root(), `RESTORE DATABASE FROM '${backup}' TO LATEST`);
+  await run(copy.root(), 'ALTER ORIGINAL IS GONE');
+  clock.set(1);
+  const own = await backUp(copy.root(), 'ALTER BACKUP SCHEDULE nightly RESUME');
+  await original.root().ok('INSERT INTO notes VALUES (1)');
+  await original.stop();
+
+  const verify = `VERIFY BACKUP FROM SCHEDULE nightly IN '${dir}'`;
+  await third.root().fail(verify, undefined, /2 databases have backups/);
+  assert.ok((await run(copy.root(), verify)).includes(basename(own)));
+});
