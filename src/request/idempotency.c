@@ -2,7 +2,8 @@
  *
  * A request with an Idempotency-Key runs as one transaction, and its commit includes a record of the response, so
  * neither can exist without the other. If the request is sent again within a day, it receives the stored response. A
- * request that failed leaves no record, and runs again.
+ * request that failed leaves no record, and runs again, unless it asks for its refusal to be stored
+ * (idempotency/refusal.h).
  *
  * A large response is sent but not stored. The record then has the byte LOST instead, which is followed by a response
  * with only the key and the _seq if the request has written and returned one row. A client's later writes need them.
@@ -108,10 +109,7 @@ enum kl_rc kl__idempotency_find(const struct kl__run *r, const struct kl__idempo
         *ret_response = KL_SLICE_NONE;
         return KL_OK;
     }
-    if (!kl_slice_eq(digest, kl_slice((const char *)of->digest, KL__DIGEST_BYTES))) {
-        return kl_fail(err, KL_E_KEY_REUSED, REUSED);
-    }
-    return KL_OK;
+    return kl__idempotency_check_digest(digest, of->digest, err);
 }
 
 const char *kl__idempotency_loss(struct kl_slice record, struct kl_slice response) {
@@ -159,6 +157,10 @@ static enum kl_rc replay_response(struct kl__run *r, const struct kl__idempotenc
     KL_TRY(kl__idempotency_find(r, of, on_writer, tmp, &response, err));
     if (response.ptr == NULL) {
         return KL_OK;
+    }
+    if (kl__idempotency_is_refusal(kl_buf_view(tmp))) {
+        /* The lookup continues, because the other place can have a response. */
+        return on_writer ? kl__idempotency_fail_refused(response, err) : KL_OK;
     }
     if (response.len == 0) {
         r->idempotency->is_reserved = true;

@@ -623,6 +623,11 @@ export interface MeResponse {
   user: User;
   /** Whether the user is an administrator, with the role `dba` or `system`. */
   admin_ui_access: boolean;
+  /**
+   * A counter of the ends of the account's sessions. It starts at 0, or at a random number if the account reuses a
+   * name.
+   */
+  epoch?: number;
 }
 
 /** The initial setup of a new server, which creates its first administrator. */

@@ -382,7 +382,8 @@ void kl_net__auth_me(struct kl_net__request *r) {
     const struct kl_msg_user shown = user_of(&user);
     kl_net__add_header(r, "cache-control", KL_S("no-store")); /* the SDK reads the server's time from this response */
     kl_msg_put_me_response(
-        &r->out, &(struct kl_msg_me_response){.user = &shown, .admin_ui_access = kl_role_is_admin(user.role)});
+        &r->out, &(struct kl_msg_me_response){
+                     .user = &shown, .admin_ui_access = kl_role_is_admin(user.role), .epoch = user.token_epoch});
     kl_net__respond_json(r, 200);
 }
 

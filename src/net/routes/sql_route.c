@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "net/core/routing.h"
 #include "net/routes/routes.h"
+#include "request/idempotency/refusal.h"
 #include "storage/files/origins.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/shard_map.h"
@@ -57,6 +58,7 @@ static bool can_forward(const struct kl_net__request *r) {
 }
 
 static void execute(struct kl_net__request *r);
+static void respond(struct kl_net__request *r);
 
 /* Returns true if a STREAM table has rejected the request's key. The request was one transaction, so it has written
  * nothing. */
@@ -91,10 +93,43 @@ static enum kl_rc fail_lost_key(struct kl_err *err) {
     return KL_E_EXEC;
 }
 
+/* Reads an optional query parameter that is a number of seconds. Leaves *ret_s unchanged unless it is valid. */
+static enum kl_rc read_seconds(const struct kl_net__request *r, const char *name, int64_t *ret_s, struct kl_err *err) {
+    const struct kl_slice text = kl_query_get(r->query, name);
+    int64_t seconds;
+    if (text.ptr == NULL) {
+        return KL_OK;
+    }
+    if (!kl_parse_i64(text, &seconds) || seconds < 0 || seconds > UINT32_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s must be a whole number of seconds", name);
+    }
+    *ret_s = seconds;
+    return KL_OK;
+}
+
+/* Returns true if the request has failed, and its client has declared that it will not retry after this error. */
+static bool is_final_refusal(const struct kl_net__request *r) {
+    const struct kl_exec *x = &r->exec;
+    const struct sql_state *s = state_of(r);
+    const struct kl_slice key = r->headers.idempotency_key;
+    int64_t wait_s = -1;
+    if (x->rc == KL_OK || read_seconds(r, "max_wait_s", &wait_s, NULL) != KL_OK || wait_s < 0) {
+        return false;
+    }
+    const bool uses_key = key.len > 0 && key.len <= KEY_MAX && x->describe == NULL && x->feed == NULL &&
+                          s->body.transaction_id.len == 0 && !is_for_stream(r);
+    const enum kl_rc rc = kl_net__client_error(r, x->rc, &(struct kl_err){0});
+    const int status = kl_rc_http_status(rc);
+    const bool is_temporary = kl_rc_retryable(rc) || status == 401 || status == 429 || status > 500 ||
+                              (rc == KL_E_QUOTA && x->err.argument > 0 && x->err.argument <= wait_s);
+    return uses_key && !is_temporary && rc != KL_E_KEY_REUSED && /* the key already has a record */
+           !s->may_lack_key;                                     /* the outcome is unknown */
+}
+
+static void store_refusal(struct kl_net__request *r) { kl_engine_store_refusal(kl_net__engine(r), &r->exec); }
+
 void kl_net__sql_done(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
-    struct sql_state *s = state_of(r);
-    int64_t now_ns = kl_clock_mono_ns();
     if (!r->conn || x->rc != KL_OK) {
         return_messages(r);
     }
@@ -105,6 +140,27 @@ void kl_net__sql_done(struct kl_exec *x) {
         kl_net__forward(r);
         return;
     }
+    if (!is_final_refusal(r)) {
+        respond(r);
+        return;
+    }
+    if (x->run == NULL) { /* an upload has failed before its statement */
+        x->session = r->session;
+        x->arena = &r->arena;
+        x->idempotency_key = kl_arena_dup(&r->arena, r->headers.idempotency_key);
+    }
+    if (x->idempotency_key.ptr == NULL) {
+        kl_net__respond_failure(r, kl_fail(&x->err, KL_E_NOMEM, "out of memory"), &x->err);
+        return;
+    }
+    kl_net__in_pool(r, store_refusal, respond);
+}
+
+/* Sends the response of a request that the engine has ended, or runs it again if its key is optional. */
+static void respond(struct kl_net__request *r) {
+    struct kl_exec *x = &r->exec;
+    struct sql_state *s = state_of(r);
+    int64_t now_ns = kl_clock_mono_ns();
     if (s->may_lack_key && kl_rc_http_status(x->rc) == 400) {
         x->rc = fail_lost_key(&x->err);
     }
@@ -309,13 +365,10 @@ static enum kl_rc precedes_dump(struct kl_net__request *r, int64_t time_us, bool
  * returned. The node that would commit the request always runs this check, because a forwarded request keeps its query
  * string. */
 static enum kl_rc check_key_age(struct kl_net__request *r, struct kl_err *err) {
-    const struct kl_slice text = kl_query_get(r->query, "key_age_s");
-    int64_t age_s;
-    if (text.ptr == NULL) {
+    int64_t age_s = -1;
+    KL_TRY(read_seconds(r, "key_age_s", &age_s, err));
+    if (age_s < 0) {
         return KL_OK;
-    }
-    if (!kl_parse_i64(text, &age_s) || age_s < 0 || age_s > UINT32_MAX) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "key_age_s must be a whole number of seconds");
     }
 
     /* The age is rounded down, and refers to the request's arrival, because an upload can take minutes. */
@@ -345,6 +398,7 @@ static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
     if (!key.len || key.len > KEY_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Idempotency-Key must have 1 to %d bytes", KEY_MAX);
     }
+    KL_TRY(read_seconds(r, "max_wait_s", &(int64_t){0}, err));
     KL_TRY(check_key_age(r, err));
     r->exec.idempotency_key = kl_arena_dup(&r->arena, key);
     r->exec.get_response = get_results;

@@ -1,6 +1,7 @@
 /* Arbitration between the user's shard and the metadata shard. The messages between nodes have these formats:
  *
- *     idempotency   shard u16 | reserves u8 | digest of the key | digest of the request | s user
+ *     idempotency   shard u16 | enum action u8 | digest of the key | digest of the request | s user
+ *                   | with REFUSE: s record
  *     response      the record from before the request, or nothing */
 #include "request/idempotency/internal.h"
 #include "request/steps.h"
@@ -8,14 +9,16 @@
 #include "storage/rpc/routing.h"
 #include "storage/writer/writer.h"
 
+enum action : uint8_t { READ, RESERVE, REFUSE };
+
 struct fetch {
     struct kl__awaited awaited;
     struct kl__idempotency_record record;
-    bool reserves;
+    struct kl_slice replacement; /* the record to store, or empty */
     struct kl_buf *out;
 };
 
-/* Copies the record on the writer thread. If requested, stores a reservation unless there is a response. */
+/* Copies the record on the writer thread. If requested, replaces it unless it has a response or a refusal. */
 static enum kl_rc apply_fetch(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct fetch *f = KL_CONTAINER_OF(c, struct fetch, awaited.cmd);
     struct kl_slice key = kl_key_view(&f->record.key), digest, response;
@@ -24,16 +27,12 @@ static enum kl_rc apply_fetch(struct kl__cmd *c, struct kl__writer *w, struct kl
     KL_TRY(kl_ignore_missing(rc));
 
     bool exists = rc == KL_OK && kl__idempotency_decode(kl_buf_view(&w->value), &digest, &response);
-    if (exists && !kl_slice_eq(digest, kl_slice(f->record.digest, KL__DIGEST_BYTES))) {
-        return kl_fail(&c->err, KL_E_KEY_REUSED, REUSED);
-    }
     if (exists) {
+        KL_TRY(kl__idempotency_check_digest(digest, f->record.digest, &c->err));
         kl_buf_slice(f->out, kl_buf_view(&w->value));
     }
-    if (f->reserves && (!exists || response.len == 0)) {
-        kl_buf_clear(&w->value);
-        kl__idempotency_encode(f->record.digest, KL_SLICE_NONE, &w->value);
-        kl_batch_put(s->batch, KL_CF_DEAD, key, kl_buf_view(&w->value));
+    if (f->replacement.len > 0 && (!exists || response.len == 0)) {
+        kl_batch_put(s->batch, KL_CF_DEAD, key, f->replacement);
     }
     return KL_OK;
 }
@@ -45,9 +44,11 @@ static enum kl_rc serve_fetch(
     struct kl_reader in;
     kl_reader_init(&in, request);
     struct kl_scope scope = {.shard = kl_read_le16(&in), .kind = KL_SCOPE_USER};
-    struct fetch f = {.reserves = kl_read_u8(&in) != 0, .out = response};
+    const uint8_t action = kl_read_u8(&in);
     const struct kl_slice name = kl_read_bytes(&in, KL__DIGEST_BYTES), digest = kl_read_bytes(&in, KL__DIGEST_BYTES);
     scope.user = kl_read_lstr(&in);
+    struct fetch f = {.replacement = action == REFUSE ? kl_read_lstr(&in) : KL_SLICE_NONE, .out = response};
+    in.failed |= action == REFUSE && !kl__idempotency_is_refusal(f.replacement);
     in.failed |= scope.shard >= e->n_shards || scope.user.len == 0 || scope.user.len > KL_USER_ID_MAX;
     KL_TRY(kl__check_read(&in, err));
 
@@ -55,6 +56,11 @@ static enum kl_rc serve_fetch(
         KL_TRY(kl__wait_until_current(e, true, err));
     }
     memcpy(f.record.digest, digest.ptr, digest.len);
+    kl_auto_buf reservation = {0};
+    if (action == RESERVE) {
+        kl__idempotency_encode(f.record.digest, KL_SLICE_NONE, &reservation);
+        f.replacement = kl_buf_view(&reservation);
+    }
     kl__idempotency_set_key(scope, (const uint8_t *)name.ptr, &f.record);
     kl__awaited_init(&f.awaited, e, scope.shard, apply_fetch);
     f.awaited.cmd.reads_batch = true;
@@ -69,8 +75,9 @@ enum kl_rc kl__idempotency_use_record(struct kl__run *r, struct kl_slice record,
     if (record.len == 0 || !kl__idempotency_decode(record, &digest, &response)) {
         return KL_OK;
     }
-    if (!kl_slice_eq(digest, kl_slice(o->response.digest, KL__DIGEST_BYTES))) {
-        return kl_fail(err, KL_E_KEY_REUSED, REUSED);
+    KL_TRY(kl__idempotency_check_digest(digest, o->response.digest, err));
+    if (kl__idempotency_is_refusal(record)) {
+        return kl__idempotency_fail_refused(response, err);
     }
 
     o->is_reserved = true;
@@ -85,24 +92,39 @@ enum kl_rc kl__idempotency_use_record(struct kl__run *r, struct kl_slice record,
     return kl_fail(err, o->fetched.ptr != NULL ? KL_E_UNCHANGED : KL_E_NOMEM, "the request was already executed");
 }
 
-/* Reads the request's record from the owner of a shard. Returns KL_E_UNCHANGED if the record has a response. */
-static enum kl_rc fetch_record(struct kl__run *r, uint16_t shard, bool reserves, struct kl_err *err) {
-    struct kl__idempotency *o = r->idempotency;
-    kl_auto_buf request = {0}, record = {0};
+/* Sends the request "idempotency" to the owner of a shard, and appends its response to `out`. */
+static enum kl_rc send_fetch(const struct kl__run *r, uint16_t shard, enum action action, struct kl_slice refusal,
+    struct kl_buf *out, struct kl_err *err) {
+    const struct kl__idempotency *o = r->idempotency;
+    kl_auto_buf request = {0};
     kl_buf_le16(&request, shard);
-    kl_buf_u8(&request, reserves);
+    kl_buf_u8(&request, action);
     kl_buf_append(&request, o->name, sizeof(o->name));
     kl_buf_append(&request, o->response.digest, sizeof(o->response.digest));
     kl_buf_lstr(&request, o->user);
+    if (action == REFUSE) {
+        kl_buf_lstr(&request, refusal);
+    }
 
-    if (reserves) {
-        kl__idempotency_count(r, EMPTY_RECORD_BYTES);
+    if (action != READ) {
+        kl__idempotency_count(r, EMPTY_RECORD_BYTES + refusal.len);
     }
     if (r->engine->cluster == NULL) {
-        KL_TRY(serve_fetch(r->engine, 0, "", kl_buf_view(&request), &record, err));
-    } else {
-        KL_TRY(kl__request_from_owner(r->engine, shard, &kl__idempotency_service, kl_buf_view(&request), &record, err));
+        return serve_fetch(r->engine, 0, "", kl_buf_view(&request), out, err);
     }
+    return kl__request_from_owner(r->engine, shard, &kl__idempotency_service, kl_buf_view(&request), out, err);
+}
+
+enum kl_rc kl__idempotency_exchange(
+    const struct kl__run *r, uint16_t shard, struct kl_slice refusal, struct kl_buf *out, struct kl_err *err) {
+    return send_fetch(r, shard, refusal.len > 0 ? REFUSE : READ, refusal, out, err);
+}
+
+/* Reads the request's record from the owner of a shard. Returns KL_E_UNCHANGED if the record has a response. */
+static enum kl_rc fetch_record(struct kl__run *r, uint16_t shard, bool reserves, struct kl_err *err) {
+    struct kl__idempotency *o = r->idempotency;
+    kl_auto_buf record = {0};
+    KL_TRY(send_fetch(r, shard, reserves ? RESERVE : READ, KL_SLICE_NONE, &record, err));
     KL_TRY(kl__idempotency_use_record(r, kl_buf_view(&record), err));
     o->is_closed |= shard == KL_SHARD_META && record.len > 0;
     return KL_OK;

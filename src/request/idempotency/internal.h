@@ -43,6 +43,9 @@ struct kl__idempotency {
 void kl__idempotency_digest(const struct kl_slice *texts, size_t n, uint8_t ret[KL__DIGEST_BYTES]);
 /* Returns true if a record of this format ends with a change ID. */
 bool kl__idempotency_has_change(uint8_t format);
+/* Returns KL_E_KEY_REUSED if the digest of a record belongs to another request. Zeros stand for any request. */
+enum kl_rc kl__idempotency_check_digest(
+    struct kl_slice stored, const uint8_t digest[KL__DIGEST_BYTES], struct kl_err *err);
 /* Sets the shard and the storage key of the record for the key digest `name`. */
 void kl__idempotency_set_key(
     struct kl_scope scope, const uint8_t name[KL__DIGEST_BYTES], struct kl__idempotency_record *ret);
@@ -63,5 +66,15 @@ enum kl_rc kl__idempotency_fail_closed(struct kl_err *err);
 
 /* ---- arbitration.c ---- */
 extern const struct kl_peer_source kl__idempotency_service;
+/* Appends the request's record in a shard of any group to `out`, if there is one. If there is none or only a reservation,
+ * stores the record `refusal`, unless that is empty. Called in the query pool; blocks. */
+enum kl_rc kl__idempotency_exchange(
+    const struct kl__run *r, uint16_t shard, struct kl_slice refusal, struct kl_buf *out, struct kl_err *err);
+
+/* ---- refusal.c ---- */
+/* Returns true if a record, which may be empty, is a refusal. */
+bool kl__idempotency_is_refusal(struct kl_slice record);
+/* Sets and returns the error that a refusal has in place of a response. */
+enum kl_rc kl__idempotency_fail_refused(struct kl_slice response, struct kl_err *err);
 
 #endif

@@ -94,7 +94,16 @@ bool kl__idempotency_decode(struct kl_slice rec, struct kl_slice *ret_digest, st
     }
     size_t rest = (size_t)(v.end - v.ptr), tail = kl__idempotency_has_change(format) ? sizeof(int64_t) : 0;
     *ret_response = kl_slice(v.ptr, rest - KL_MIN(tail, rest));
-    return !v.failed && format >= KL__RESPONSE_PLAIN && format <= KL__RESPONSE_ERASED && tail <= rest && age < KEEP_US;
+    return !v.failed && format >= KL__RESPONSE_PLAIN && format <= KL__RESPONSE_REFUSAL && tail <= rest && age < KEEP_US;
+}
+
+enum kl_rc kl__idempotency_check_digest(
+    struct kl_slice stored, const uint8_t digest[KL__DIGEST_BYTES], struct kl_err *err) {
+    static const uint8_t any[KL__DIGEST_BYTES];
+    if (kl_slice_eq(stored, kl_slice(digest, KL__DIGEST_BYTES)) || kl_slice_eq(stored, kl_slice(any, sizeof(any)))) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_KEY_REUSED, REUSED);
 }
 
 void kl__idempotency_set_key(

@@ -31,9 +31,20 @@ static void find_unaffected(struct sweep *x, const struct kl_map *users) {
     }
 }
 
+/* Returns a refusal without its texts, which can quote any row. Returns another record unchanged. */
+static struct kl_slice without_texts(struct kl_slice record) {
+    if (record.len <= KL__RESPONSE_HEAD_BYTES || record.ptr[0] != KL__RESPONSE_REFUSAL) {
+        return record;
+    }
+    struct kl_reader r;
+    kl_reader_init(&r, kl_slice_from(record, KL__RESPONSE_HEAD_BYTES));
+    (void)kl_read_lstr(&r);
+    return kl_slice(record.ptr, record.len - (size_t)(r.end - r.ptr));
+}
+
 static bool is_affected(const struct sweep *x, struct kl_slice record) {
     if (record.len <= KL__RESPONSE_HEAD_BYTES || record.ptr[0] != KL__RESPONSE_SOURCES) {
-        return false;
+        return without_texts(record).len < record.len;
     }
     struct kl_reader r;
     kl_reader_init(&r, kl_slice_from(record, KL__RESPONSE_HEAD_BYTES));
@@ -54,7 +65,12 @@ static enum kl_rc apply_erasure(struct kl__cmd *c, struct kl__writer *w, struct 
         const struct kl_slice key = kl_read_lstr(&keys);
         enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, key, &w->value, &c->err);
         KL_TRY(kl_ignore_missing(rc));
-        if (rc == KL_OK && is_affected(x, kl_buf_view(&w->value))) {
+        if (rc != KL_OK || !is_affected(x, kl_buf_view(&w->value))) {
+            continue;
+        }
+        if (w->value.data[0] == KL__RESPONSE_REFUSAL) {
+            kl_batch_put(s->batch, KL_CF_DEAD, key, without_texts(kl_buf_view(&w->value)));
+        } else {
             char erased[KL__RESPONSE_HEAD_BYTES + 1] = {KL__RESPONSE_ERASED};
             memcpy(erased + 1, w->value.data + 1, KL__RESPONSE_HEAD_BYTES - 1);
             kl_batch_put(s->batch, KL_CF_DEAD, key, kl_slice(erased, sizeof(erased)));

@@ -18,6 +18,7 @@ enum kl__response_format {    /* the values are stored on disk */
     KL__RESPONSE_CHANGE = 2,  /* response | change ID i64 be */
     KL__RESPONSE_SOURCES = 3, /* count u8 | table id u32 le, ... | response | change ID or 0, i64 be */
     KL__RESPONSE_ERASED = 4,  /* a zero byte, because a record without a response is a reservation */
+    KL__RESPONSE_REFUSAL = 5, /* length-prefixed codes | texts, unless erased (request/idempotency/refusal.c) */
 };
 
 /* Erases this group's responses that have a source in which the users, who are the keys of the map, can have had rows.
