@@ -1210,7 +1210,7 @@ test('an invitation survives the confirmation email, and each write is one reque
 
   await page.evaluate(HOLD_MARKS);
   const statements: string[] = [];
-  page.on('request', (request) => request.url().endsWith('/sql') && statements.push(request.postDataJSON().sql));
+  page.on('request', (request) => /\/sql(\?|$)/.test(request.url()) && statements.push(request.postDataJSON().sql));
   await enter('Your name', 'Ben');
   await button('Join the room').click();
   await send('Hello');

@@ -239,5 +239,6 @@ test('the entries of the guide to encrypted columns suffice', async () => {
 });
 
 test('the methods of the Python SDK work', async () => {
+  await server.root().ok('ALLOW INSERT (note) ON items'); // a stream under into/ inserts its column
   await python([join(import.meta.dirname, 'listed_methods.py')], { KALAMDB_URL: server.url, KALAMDB_USER: 'ada' });
 });

@@ -213,7 +213,7 @@ test('a write is applied once if the server crashes before its response arrives'
   const page = await open(context);
   const applied = new Promise<void>((done) =>
     page.route(
-      '**/v1/api/sql',
+      '**/v1/api/sql*',
       async (route) => {
         await route.fetch();
         await server.kill();

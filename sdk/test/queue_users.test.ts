@@ -3,13 +3,15 @@ import assert from 'node:assert/strict';
 import { after, beforeEach, type TestContext } from 'node:test';
 import { Auth, type ClientOptions, core, createClient, LogLevel } from '@kalamdb/client';
 import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
+import { FakeProvider } from '../../tests/it/lib/providers.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
 import { createItems } from './lib/native.js';
 import { holdTimers, shortenTimers } from './lib/timers.js';
 
-const server = await Server.start({ config: { 'auth.allow_anonymous': true } });
+const provider = await FakeProvider.start();
+const server = await Server.start({ config: { 'auth.allow_anonymous': true, ...provider.settings('p') } });
 after(() => server.stop());
 const root = server.root();
 const password = 'Long-Enough-7!';
@@ -336,6 +338,75 @@ test('a token distinguishes an account from an erased one with its name, but not
   await heir.client.insert('notes', { body: 'own' });
   assert.deepEqual(await bodies('fay'), ['own']);
 });
+
+const logins = {
+  'a password': { user: 'gus', clause: `WITH PASSWORD '${password}'`, auth: () => Auth.basic('gus', password) },
+  "a provider's token": {
+    user: 'p:hal',
+    clause: `WITH OAUTH '{"issuer": "${provider.issuer}"}'`,
+    auth: () => Auth.jwt(provider.token('hal', { jti: crypto.randomUUID() })),
+  },
+};
+
+for (const [name, { user, clause, auth }] of Object.entries(logins)) {
+  test(`with ${name}, stored data is used only when it is tied to the account`, async (t) => {
+    const create = `CREATE USER '${user}' ${clause} REUSE NAME`;
+    /** Opens a page, on which `failing` matches the URLs that are unreachable. */
+    async function start(items: Map<string, string>, failing: RegExp, credentials = auth()) {
+      net.failing = failing;
+      const storage = await openAsyncStorage(createItems(items));
+      const { client, queue } = await open(t, user, { storage, authProvider: () => credentials });
+      const device = client[core].device!;
+      const close = () => client.disconnect().then(() => device.clear({ discardWrites: true }));
+      t.after(close);
+      const sees = [!!(await device.load('query')), queue.pending];
+      return { client, queue, device, sees, close };
+    }
+    /** Returns what a page sees on a copy of the device. */
+    async function look(...[items, ...rest]: Parameters<typeof start>) {
+      const { sees, close } = await start(new Map(items), ...rest);
+      await close();
+      return sees;
+    }
+    await root.ok(create);
+    const live = new Map<string, string>();
+    const known = auth();
+    const first = await start(live, /sql/, known);
+    await first.device.save('query', { rows: [], at: Date.now() } as never);
+    first.client.insert('notes', { body: 'queued' }).catch(ignore);
+    await eventually(() => assert.equal(first.queue.pending, 1));
+    const disk = new Map(live);
+    await first.close();
+    // Version 0.1.0 has stored no epochs.
+    const oldDisk = new Map([...disk].map(([key, text]) => [key, text.replace(/,\\?"epoch\\?":\d+/g, '')]));
+    assert.deepEqual(
+      [await look(disk, /sql/), await look(oldDisk, /sql/)],
+      [
+        [true, 1],
+        [true, 1],
+      ],
+    );
+    assert.deepEqual(await look(disk, /api/, known), known.type === 'jwt' ? [true, 1] : [false, 0]);
+
+    net.failing = undefined;
+    await root.ok(`DROP USER '${user}' IMMEDIATELY`);
+    await eventually(() => root.ok(create));
+    assert.deepEqual(
+      [await look(disk, /sql/), await look(oldDisk, /sql/)],
+      [
+        [false, 0],
+        [false, 0],
+      ],
+    );
+    const heir = await start(disk, /api/);
+    assert.deepEqual(heir.sees, [false, 0]);
+    const writing = heir.client.insert('notes', { body: 'own' });
+    await eventually(() => assert.equal(heir.queue.pending, 1));
+    net.failing = undefined;
+    await Promise.all([heir.client.connect(), writing]);
+    assert.deepEqual(await bodies(user), ['own']);
+  });
+}
 
 test('a user whose session was rejected retains the queue after the next login', async (t) => {
   const page = await open(t, 'ann');

@@ -72,7 +72,7 @@ test('a corrupt write is reported, and later writes are sent', async (t) => {
   t.mock.method(globalThis, 'fetch', withProbes(send));
   async function start(disk: Map<string, string>) {
     const queue = createQueue();
-    const auth = Auth.jwt(`x.${btoa('{"sub":"u1"}')}.x`);
+    const auth = Auth.jwt(`x.${btoa('{"sub":"u1","iss":"kalamdb"}')}.x`);
     const storage = await openAsyncStorage(createItems(disk));
     return { queue, client: createClient({ url: 'http://127.0.0.1:1', auth, queue, storage }) };
   }
@@ -115,7 +115,7 @@ test('a write is not sent again after its key has expired, unless it has never r
     const { mock } = t.mock.method(globalThis, 'fetch', withProbes(send));
     async function start(items: Map<string, string>, signature: string) {
       const queue = createQueue();
-      const auth = Auth.jwt(`x.${btoa('{"sub":"u1"}')}.${signature}`);
+      const auth = Auth.jwt(`x.${btoa('{"sub":"u1","iss":"kalamdb"}')}.${signature}`);
       const storage = await openAsyncStorage(createItems(items));
       return { queue, client: createClient({ url: 'http://127.0.0.1:1', auth, queue, storage }) };
     }

@@ -109,7 +109,7 @@ export interface Tokens {
   /** The user id of each name or email address that has logged in with a password. */
   readonly ids: ReadonlyMap<string | undefined, string>;
   /** Is called when a token arrives. `isOther` is true if its user differs from that of the previous one. */
-  onToken?(isOther: boolean): void;
+  onToken?(isOther: boolean, token: string): void;
   /** Makes the next request call the provider again, because a different user may have logged in. */
   forget(): void;
   /** Discards the tokens and ends their session on the server, which also deletes the login cookies. */
@@ -160,7 +160,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
     me = claims(next).sub;
     owner = by;
     session.isKnown = true;
-    tokens.onToken?.(me !== before);
+    tokens.onToken?.(me !== before, next);
   }
 
   async function credentials(needsUserOnly?: boolean): Promise<AuthCredentials> {
@@ -223,7 +223,10 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
     user: async () => (await tokens.identify()).sub ?? '',
     async identify() {
       const found: AuthCredentials = token && session.isKnown ? { type: 'jwt', token } : await credentials(true);
-      return found.type === 'basic' ? { sub: found.user } : claims(found.token);
+      if (found.type === 'jwt') {
+        return claims(found.token);
+      }
+      return token && owner === JSON.stringify(found) ? claims(token) : { sub: found.user };
     },
     isSameUser: (a, b) => (ids.get(a) ?? a) === (ids.get(b) ?? b),
     ids,

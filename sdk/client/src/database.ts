@@ -113,15 +113,19 @@ export interface RowCache {
   clear(user: string): Promise<void>;
 }
 
+/** Creates the cache. It is neither read nor written while `getOwner` returns undefined. */
 export function createRowCache(
   { change, maxCachedChars }: Database,
   tokens: Pick<Tokens, 'session' | 'isSameUser'>,
-  getOwner: () => Promise<Owner & { user: string }>,
+  getOwner: () => Promise<(Owner & { user: string }) | undefined>,
 ): RowCache {
   const keysOf = async (all: Records) => ((await all.keys()) as RowsKey[]).filter(Array.isArray);
   return {
     async load(queryKey) {
       const owner = await getOwner();
+      if (!owner) {
+        return undefined;
+      }
       return change('rows', async (all) => {
         const key = (await keysOf(all)).find(
           ([of, query, at]) => of === owner.user && query === queryKey && at > Date.now() - MAX_AGE_MS,
@@ -135,7 +139,11 @@ export function createRowCache(
     },
     async save(queryKey, cached) {
       const { session } = tokens;
-      const { user, epoch } = await getOwner();
+      const owner = await getOwner();
+      if (!owner) {
+        return;
+      }
+      const { user, epoch } = owner;
       const text = JSON.stringify(cached ? { ...cached, epoch } : '');
       await change('rows', async (all) => {
         const keys = (await keysOf(all)).sort((a, b) => b[2] - a[2]);

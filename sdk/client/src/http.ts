@@ -69,6 +69,8 @@ export interface PostOptions extends RequestOptions {
   isKeyOptional?: boolean;
   /** Returns the milliseconds since the idempotency key may first have been sent. @internal */
   keyAge?(): number;
+  /** Makes the key remember a final error. A quota that resets within this many seconds is not final. @internal */
+  maxWaitS?: number;
   /** Allows a copy of a request that seems lost, even if it is not `repeatable`. @internal */
   isIdempotent?: boolean;
   /** Sends such copies even if no load balancer can have lost the request. @internal */
@@ -259,6 +261,7 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
   const isQuery = readRetry && QUERY.test((body as SqlRequest).sql ?? '');
   const isSafe = options.repeatable || options.idempotencyKey || options.isIdempotent || isQuery;
   const keyAgeS = () => options.idempotencyKey && Math.floor((options.keyAge?.() ?? 0) / 1000);
+  const maxWait = options.idempotencyKey && options.maxWaitS !== undefined ? `&max_wait_s=${options.maxWaitS}` : '';
   let uncertain: KalamError | undefined;
   for (let repeat = 0; ; repeat++) {
     const flags = readRetry?.after ? { read_only: true } : isKeyOptional && !uncertain && { key_optional: true };
@@ -273,7 +276,7 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
       const sent = isCopy
         ? toContent(copies === 'read_only' ? { ...(body as SqlRequest), read_only: true } : body)
         : original;
-      const added = keyAgeS() ? `&key_age_s=${keyAgeS()}` : unique;
+      const added = maxWait + (keyAgeS() ? `&key_age_s=${keyAgeS()}` : unique);
       const query = added ? (servers.query || '?') + added : servers.query;
       const target = url + (isRouted ? prefix : '') + path + query;
       return send<T>(servers, target, sent, { ...options, signal }, { onHeaders, onSuccess });

@@ -4,20 +4,31 @@
 // Unless the storage fails, a write is stored on the device before the page displays it (outbox.ts). Writes are sent in
 // order (sender.ts). A write that the server rejects is retained until the application retries or discards it. A write
 // is only ever sent or shown as the user who made it. Passwords and tokens are not stored.
+import { kindOf, tablesOf } from './classify.js';
 import type { Core, LogoutOptions } from './core.js';
 import { createDatabase, createRowCache } from './database.js';
 import { aborted, KalamError, notify, userChanged } from './errors.js';
 import { checkKey, encode, newKey, withParams, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
-import { createOutbox, keyReused, tablesOf, type Outbox } from './outbox.js';
-import { isSameOwner } from './owner.js';
-import { errorOf, isPending, packed, UNKNOWN_USER, unpacked, type QueuedWrite, type Stored } from './queued_write.js';
-import { createSender, MAX_QUEUED, reach, type SenderOptions } from './sender.js';
+import { createOutbox, keyReused, type Outbox } from './outbox.js';
+import { hashOf, isSameOwner } from './owner.js';
+import {
+  errorOf,
+  isPending,
+  packed,
+  returnsRow,
+  UNKNOWN_USER,
+  unpacked,
+  type QueuedWrite,
+  type Stored,
+} from './queued_write.js';
+import { createEpochLookup, createSender, MAX_QUEUED, reach, type SenderOptions } from './sender.js';
 import { normalize } from './servers.js';
 import { namesOf } from './statements.js';
 import type { DeviceStorage } from './storage.js';
 import type { Device } from './store.js';
 import { stopwatch } from './timers.js';
+import { createTurns } from './turns.js';
 import {
   fileColumnsOf,
   sizeOfFiles,
@@ -27,7 +38,7 @@ import {
   type StoredFile,
   type WithFiles,
 } from './uploads.js';
-import { createWrites, rowRequest } from './writes.js';
+import { createWrites, rowRequest, splitInsert } from './writes.js';
 
 export { openAsyncStorage, type AsyncItems } from './async_storage.js';
 export type { QueuedWrite };
@@ -84,6 +95,8 @@ export interface AttachedQueue extends Device {
   clear(options: LogoutOptions & { user?: string }): Promise<boolean>;
   /** Returns a promise if new writes are not stored yet. A logout would reject them. */
   storing(): Promise<unknown> | undefined;
+  /** Resolves when the user's earlier writes have ended. Rejects if the user changes or the signal is aborted first. */
+  drain(signal?: AbortSignal): Promise<void>;
   /** Resumes sending without a backoff, after a login, a logout or `connect()`. */
   resume(): void;
 }
@@ -120,6 +133,7 @@ async function toStored(
     createdAt: new Date(),
     delivery: { is: 'unsent' },
     ...(files && { files: stored }),
+    ...(row?.kind === 'insert' && { insertColumns: namesOf(row.values) }),
     ...(row && {
       row: {
         ...row,
@@ -132,16 +146,6 @@ async function toStored(
 }
 
 const contentOf = ({ request, files }: Stored) => JSON.stringify([request, files]);
-
-/** Returns the 32-bit FNV-1a hash of a write's content. */
-function digestOf(write: Stored): number {
-  const content = contentOf(write);
-  let hash = 0x811c9dc5;
-  for (let i = 0; i < content.length; i++) {
-    hash = Math.imul(hash ^ content.charCodeAt(i), 0x01000193);
-  }
-  return hash;
-}
 
 type Host = Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run' | 'keys'> & { storage?: DeviceStorage | null };
 type Attached = AttachedQueue & Pick<WriteQueue, 'retry' | 'discard'>;
@@ -166,10 +170,17 @@ function attachQueue(
   const name = databaseName(servers.name);
   const database = createDatabase(name, core.storage);
   const writes = createWrites(namespace);
-  const outbox = createOutbox(name, tokens, database, writes, changed);
+  const outbox = createOutbox(name, tokens, database, writes, createEpochLookup(servers), () => {
+    turns.advance();
+    changed(outbox);
+  });
+  const turns = createTurns(outbox, tokens);
   const { callers, uid } = outbox;
-  const rows = createRowCache(database, tokens, async () => ({ user: await uid(), epoch: outbox.epoch }));
-  const sendAll = createSender(core, outbox, database, writes, { onConflict, waitForQuota });
+  const rows = createRowCache(database, tokens, async () => {
+    const user = await identify();
+    return outbox.isPresumed ? undefined : { user, epoch: outbox.epoch };
+  });
+  const sendAll = createSender(core, outbox, database, writes, turns, { onConflict, waitForQuota });
   outbox.onWork = () => {
     if (outbox.all().length > 0 && !outbox.isLoggedOut) {
       void uid().then(
@@ -178,7 +189,8 @@ function attachQueue(
       );
     }
   };
-  tokens.onToken = (isOther) => {
+  tokens.onToken = (isOther, token) => {
+    outbox.verify(token).catch(() => undefined);
     loaded.then(recordLogins).catch(() => undefined);
     uid().then(
       () => isOther && outbox.onWork!(),
@@ -189,6 +201,19 @@ function attachQueue(
     () => void sendAll(),
     () => undefined,
   );
+
+  /** Works like `uid`, but first tries to tie presumed credentials to their account, which takes a request. */
+  async function identify(): Promise<string> {
+    const user = await uid();
+    if (!outbox.isPresumed) {
+      return user;
+    }
+    await tokens
+      .current()
+      .then(outbox.verify)
+      .catch(() => undefined);
+    return uid();
+  }
 
   /** Stores the current user's email address, which is all that a later page knows before it has logged in. */
   async function recordLogins(): Promise<void> {
@@ -224,7 +249,7 @@ function attachQueue(
     if (!tokens.isSameUser(user, await uid())) {
       throw userChanged();
     }
-    return { ...write, epoch: outbox.epoch };
+    return outbox.stamp(write);
   }
 
   /** Returns the waiting write that `write` repeats, if any. Throws like `prepare` if a different one has its key. */
@@ -244,15 +269,17 @@ function attachQueue(
 
   /**
    * Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. If the
-   * application has chosen the key, throws if another tab has just stored a different write with that key.
+   * application has chosen the key, throws if another tab has just stored a different write with that key. `next` is
+   * stored after the write.
    */
-  async function add(write: Stored, rejected?: Stored): Promise<void> {
+  async function add(write: Stored, rejected?: Stored, next?: Stored): Promise<void> {
     if (outbox.waiting().length >= MAX_QUEUED) {
       throw new KalamError('QUEUE_FULL', `${MAX_QUEUED} writes are queued`);
     }
     const reusesKey = (other: Stored) =>
       other.key === write.key && isPending(other) && contentOf(other) !== contentOf(write);
-    const storing = outbox.change([...(rejected ? [{ key: rejected.key }] : []), { key: write.key, write }], {
+    const additions = (next ? [write, next] : [write]).map((one) => ({ key: one.key, write: one }));
+    const storing = outbox.change([...(rejected ? [{ key: rejected.key }] : []), ...additions], {
       durability: 'strict',
       mustPersist: !!rejected,
       conflictsWith: write.digest === undefined ? undefined : reusesKey,
@@ -325,13 +352,55 @@ function attachQueue(
 
   let added: Promise<unknown> = loaded; // settles when the previous write has been stored, which preserves the order
   let isAdding = false;
+  let isLoaded = false;
+  void loaded.then(() => (isLoaded = true));
+  const mayOvertake = () => !isLoaded || isAdding || outbox.all().some(isPending);
+
+  /** Calls `send` after the user's earlier writes, for a request that cannot be queued. */
+  async function inTurn<T>(send: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+    if (!mayOvertake()) {
+      return send();
+    }
+    const { session } = tokens;
+    // The response is wrapped in an object, because the next write must not wait for it.
+    const taking = added.then(async () => {
+      await (outbox.all().some(isPending) && identify());
+      return { response: session === tokens.session ? turns.take(send, signal) : Promise.reject(userChanged()) };
+    });
+    append(taking);
+    return (await taking).response;
+  }
+
+  /** Makes later writes wait until `step` has settled. */
+  function append(step: Promise<unknown>): void {
+    isAdding = true;
+    const last: Promise<unknown> = step.catch(() => undefined).then(() => (isAdding = added !== last));
+    added = last;
+  }
+
+  /** Sends a request that cannot be queued. A query overtakes waiting writes only if the server finds it read-only. */
+  async function runUnqueued(statements: SqlRequest, options: RequestOptions): Promise<SqlResponse> {
+    const { session } = tokens;
+    const sendInTurn = () => inTurn(() => run(statements, options), options.signal);
+    if (kindOf(statements) !== 'query' || options.files || !mayOvertake()) {
+      return sendInTurn();
+    }
+    return run({ ...statements, read_only: true }, options).catch((error: KalamError) => {
+      if (error.sqlstate !== '25006' || error.status !== 400) {
+        throw error;
+      }
+      return session === tokens.session ? sendInTurn() : Promise.reject(userChanged());
+    });
+  }
+
   async function runQueued(statements: SqlRequest, options: RequestOptions = {}): Promise<SqlResponse> {
     const { signal, row, files, fetch, idempotencyKey: key = row?.id ?? newKey() } = options;
     checkKey(key);
-    const tables = tablesOf(statements);
-    if (tables.includes('') && !options.isCall) {
-      return run(statements, options);
+    const kind = options.isCall ? 'write' : kindOf(statements);
+    if (kind !== 'write') {
+      return kind === 'read' ? run(statements, options) : runUnqueued(statements, options);
     }
+    const tables = tablesOf(statements);
     const age = stopwatch();
     // The user may change while the write waits for the storage. Without credentials, the storage has the last user.
     const { session } = tokens;
@@ -354,7 +423,7 @@ function attachQueue(
       }
       sendBeforeClose(statements, options, await user);
       const write = await prepare(await user, statements, key, options);
-      write.digest = options.idempotencyKey ? digestOf(write) : undefined;
+      write.digest = options.idempotencyKey ? hashOf([write.request, write.files]) : undefined;
       write.isRepeatable = options.repeatable && !options.idempotencyKey;
       const original = findOriginal(write);
       if (original) {
@@ -364,9 +433,7 @@ function attachQueue(
       await add(write);
       return { response: awaitResponse(write, age, options) };
     });
-    isAdding = true;
-    const last: Promise<unknown> = adding.catch(() => undefined).then(() => (isAdding = added !== last));
-    added = last;
+    append(adding);
     return adding.then(
       ({ response }) => response,
       (cause) =>
@@ -380,6 +447,7 @@ function attachQueue(
     run: runQueued,
     writes,
     user: () => outbox.user,
+    drain: (signal) => inTurn(async () => undefined, signal),
     storing: () => (isAdding ? added : undefined),
 
     async waiting() {
@@ -437,6 +505,7 @@ function attachQueue(
       }
       if (outbox.lastUser === user) {
         outbox.user = outbox.lastUser = undefined;
+        turns.advance();
         changed(outbox);
         // If the storage was slow, the user may have logged in and written again.
         void added.then(outbox.onWork);
@@ -470,12 +539,22 @@ function attachQueue(
       }
       const key = newKey();
       const { row: old, request } = rejected;
-      const { code, detail } = errorOf(rejected)!; // the reason for an unknown outcome is in `detail`
+      const { code, detail, sqlstate, column } = errorOf(rejected)!; // the reason for an unknown outcome is in `detail`
       const isResealed = old && (changes || [code, detail].includes('LOCKED'));
       const revised = isResealed && core.keys ? await core.keys.revise(old, changes ?? {}) : changes;
       const row = old && { ...withValues(old, { values: { ...revised } }), id: key, at: Date.now() };
-      const statements = row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request;
-      await add(await prepare(rejected.user, statements, key, { row, files: rejected.files }, rejected), rejected);
+
+      // A user may be allowed to update a column but not to insert it, so merged updates become a separate write.
+      const { user, files, insertColumns, keyColumns } = rejected;
+      const isRequired = (name: string) => name === column && sqlstate === '23502';
+      const merged = insertColumns
+        ? namesOf(old!.values).filter((name) => !insertColumns.includes(name) && !isRequired(name))
+        : [];
+      const [first, update] = merged.length > 0 ? splitInsert(row!, merged, keyColumns) : [row];
+      const statements = first ? rowRequest(first, returnsRow(rejected) || !!update?.after) : request;
+      const retried = await prepare(user, statements, key, { row: first, files }, rejected);
+      const next = update && (await prepare(user, rowRequest(update, false), update.id, { row: update }, rejected));
+      await add({ ...retried, insertColumns: insertColumns && retried.insertColumns }, rejected, next);
       void sendAll();
     },
   };
@@ -490,7 +569,7 @@ const hasSameKeys = (a: readonly { key: string }[], b: readonly { key: string }[
  *     const queue = createQueue({ onConflict: (write, error) => … });
  *     const client = createClient({ url, authProvider, queue });
  *
- * Every INSERT, UPDATE and DELETE of that client then resolves when the server has committed it, however long that
+ * Each INSERT, UPDATE, DELETE and MERGE of that client resolves when the server has committed it, however long that
  * takes. A write fails with `QUEUE_FULL` if 1,000 are already waiting, and with `NOT_STORED` if its files can be
  * neither queued nor sent. `createClient` throws a `TypeError` if there is neither IndexedDB nor a `storage` with a
  * database.

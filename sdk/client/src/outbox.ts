@@ -5,11 +5,11 @@
 // and new writes stay private to this tab. Every few seconds, `reload` tries to store those changes and to read the
 // writes that this tab has missed. claims.ts describes when a write may be sent meanwhile.
 import { MAX_LATE_MS } from './attempt.js';
-import type { Tokens } from './auth.js';
+import { claims, type Tokens } from './auth.js';
 import type { Database } from './database.js';
 import { KalamError } from './errors.js';
-import type { SqlRequest, SqlResponse } from './messages.js';
-import { isSameOwner, ownerOf, type Owner } from './owner.js';
+import type { SqlResponse } from './messages.js';
+import { hashOf, isReplaced, isServerToken, ownerOf, type Owner } from './owner.js';
 import {
   errorOf,
   fromRecord,
@@ -89,8 +89,9 @@ export interface Outbox {
   user: string | undefined;
   /** True from a logout until `uid` has found a user again. The queue must not request credentials by itself then. */
   isLoggedOut?: boolean;
-  /** The token epoch of `user`, if it is known. */
+  /** The token epoch of `user`; see owner.ts. */
   epoch?: number;
+  isPresumed?: boolean;
   /** The device's last user, even while the credentials are pending or denied. */
   lastUser?: string;
   /**
@@ -113,6 +114,14 @@ export interface Outbox {
    * device's last user. Otherwise, it rejects.
    */
   uid(): Promise<string>;
+  /** Returns the owner of a token, and adopts it. A provider's token takes a request, unless `maxAgeMs` allows the last. */
+  verify(token: string, maxAgeMs?: number): Promise<Owner>;
+  /** Returns true if a write may be shown to this owner, and sent with the owner's token. */
+  owns(owner: Owner, write: Stored): boolean;
+  /** Assigns a new write to the current user's account. */
+  stamp(write: Stored): Stored;
+  /** Assigns the writes that were made under a presumed account to the actual one. */
+  restamp(owner: Owner): Promise<void>;
   /** Loads the writes and metadata that earlier pages have stored. */
   load(): Promise<void>;
   /** Stores the updates if possible, and announces them to this tab and the others. */
@@ -133,21 +142,8 @@ export interface Outbox {
   remember(write: Stored): void;
 }
 
-/**
- * Matches comments and string literals, which are ignored when classifying a statement, and captures quoted names,
- * which are preserved.
- */
-const IGNORED = /("(?:[^"]|"")*")|--.*|\/\*[^]*?\*\/|'(?:[^']|'')*'/g;
-/** Matches an INSERT, UPDATE or DELETE, and captures its table. */
-const WRITES = new RegExp(
-  '^\\s*(?:with\\b[^]*?\\b)?(?:insert\\s+into|delete\\s+from|update(?=[^]*\\sset\\b))\\s+' +
-    '((?:"(?:[^"]|"")*"|[^\\s("])+)',
-  'i',
-);
-
-/** Returns the target table of each statement, or '' for a statement that is not a write. */
-export const tablesOf = ({ sql = '', statements = [{ sql }] }: SqlRequest) =>
-  statements.map((one) => WRITES.exec(one.sql.replace(IGNORED, (_, name?: string) => name ?? ' '))?.[1] ?? '');
+/** Returns the epoch of a token's account, or undefined if a proxy hides it. Reuses a result up to `maxAgeMs`. */
+export type EpochLookup = (token: string, maxAgeMs?: number) => Promise<number | undefined>;
 
 /** Creates the outbox. `changed` is called with it after every change. */
 export function createOutbox(
@@ -155,6 +151,7 @@ export function createOutbox(
   tokens: Tokens,
   database: Database,
   writes: Writes,
+  lookUpEpoch: EpochLookup,
   changed: (outbox: Outbox) => void,
 ): Outbox {
   const known = new Map<string, Stored>();
@@ -166,9 +163,12 @@ export function createOutbox(
   let last: Promise<unknown> = Promise.resolve();
   let willResume = false;
   let lastAccount: Owner | undefined; // may differ from `lastUser`, because the two are stored separately
+  let accountRead: Promise<unknown> | undefined; // resolves when `lastAccount` is loaded
+  let verifiedIn: number | undefined; // the session of `tokens` in which the current account was verified
+  const presumed = new Map<string, number>(); // the session of each write that this tab made under a presumed account
   const channel = database.isShared && typeof BroadcastChannel === 'function' ? new BroadcastChannel(name) : undefined;
   unref(channel);
-  const isWaiting = (write?: Stored) => isPending(write) && isSameOwner(tokens, write!, outbox);
+  const isWaiting = (write?: Stored) => isPending(write) && outbox.owns(outbox, write!);
 
   function apply({ key, digest, write, answer, error = errorOf(write) }: Update, isLoaded?: boolean): void {
     const before = known.get(key);
@@ -183,6 +183,9 @@ export function createOutbox(
     } else if (row && isPending(before) && !isPending(write)) {
       // A watch may show the row even while the current user is unknown. Only its owner's watches get the response.
       writes.ended(row, answer && isWaiting(before) ? writtenRow(answer) : null);
+    }
+    if (!write) {
+      presumed.delete(key);
     }
     const caller = callers.get(key);
     if (caller && (answer || error)) {
@@ -325,6 +328,7 @@ export function createOutbox(
     const isNewUser = owner.user !== outbox.user;
     outbox.user = outbox.lastUser = owner.user;
     outbox.epoch = owner.epoch;
+    outbox.isPresumed = owner.isPresumed;
     lastAccount = owner;
     database.write('account', owner).catch(() => undefined);
     if (isNewUser) {
@@ -332,6 +336,8 @@ export function createOutbox(
     }
     // Watches that were started before a login may show the writes of an erased account with the same name.
     before.forEach((write) => write.row && !isWaiting(write) && writes.ended(write.row, null));
+    const revealed = isNewUser ? [] : outbox.waiting().filter((write) => !before.includes(write));
+    revealed.forEach(({ row }) => row && writes.began(row, true));
     changed(outbox);
   }
 
@@ -344,18 +350,28 @@ export function createOutbox(
     all: () => [...known.values()].sort((a, b) => Number(a.id ?? Infinity) - Number(b.id ?? Infinity)),
     waiting: () => outbox.all().filter(isWaiting),
     refused: () =>
-      outbox
-        .all()
-        .filter((write) => !isPending(write) && (write.user === UNKNOWN_USER || isSameOwner(tokens, write, outbox))),
+      outbox.all().filter((write) => !isPending(write) && (write.user === UNKNOWN_USER || outbox.owns(outbox, write))),
 
     async uid() {
       const { session } = tokens;
       try {
-        const found = ownerOf(await tokens.identify());
-        // A password has no epoch, so the one from an earlier login with that name still applies.
-        if (found.user !== outbox.user || (found.epoch ?? outbox.epoch) !== outbox.epoch) {
+        const named = await tokens.identify();
+        if (!isServerToken(named)) {
+          await accountRead;
+          if (session !== tokens.session) {
+            return named.sub ?? '';
+          }
+        }
+        const found = ownerOf(named, lastAccount);
+        const isSame =
+          found.user === outbox.user && found.epoch === outbox.epoch && found.isPresumed === outbox.isPresumed;
+        // While a token is replaced, the session continues to show what it has shown.
+        const isRenewing = found.isPresumed && verifiedIn === session && found.user === outbox.user;
+        if (!isSame && !isRenewing) {
+          verifiedIn = undefined;
           adoptOwner(found);
         }
+        verifiedIn = found.isPresumed ? verifiedIn : session;
         if (outbox.isLoggedOut && session === tokens.session) {
           outbox.isLoggedOut = false;
           outbox.onWork?.();
@@ -366,6 +382,7 @@ export function createOutbox(
         if (mayAssume || !retryable) {
           outbox.user = mayAssume ? outbox.lastUser : undefined;
           outbox.epoch = lastAccount?.user === outbox.user ? lastAccount?.epoch : undefined;
+          outbox.isPresumed = lastAccount?.isPresumed;
           changed(outbox);
         }
         if (!mayAssume || outbox.user === undefined) {
@@ -375,13 +392,58 @@ export function createOutbox(
       return outbox.user!;
     },
 
+    async verify(token, maxAgeMs) {
+      const { session } = tokens;
+      const named = claims(token);
+      if (isServerToken(named)) {
+        return ownerOf(named);
+      }
+      const epoch = await lookUpEpoch(token, maxAgeMs);
+      if (epoch === undefined) {
+        return ownerOf(named, lastAccount);
+      }
+      const owner = { user: named.sub ?? '', epoch, claimsHash: hashOf(named) };
+      if (
+        session === tokens.session &&
+        owner.user === (tokens.me ?? '') &&
+        hashOf(owner) !== hashOf(lastAccount ?? {})
+      ) {
+        verifiedIn = session;
+        adoptOwner(owner);
+      }
+      return owner;
+    },
+
+    owns: (owner, write) =>
+      tokens.isSameUser(write.user, owner.user) &&
+      (presumed.get(write.key) === tokens.session || (!owner.isPresumed && !isReplaced(write, owner))),
+
+    stamp(write) {
+      if (outbox.isPresumed) {
+        presumed.set(write.key, tokens.session);
+      }
+      return { ...write, epoch: outbox.epoch };
+    },
+
+    async restamp(owner) {
+      for (const write of owner.isPresumed ? [] : outbox.all()) {
+        if (outbox.owns(owner, write) && isReplaced(write, owner)) {
+          await outbox.change([{ key: write.key, write: { ...write, epoch: owner.epoch } }], { expected: write });
+        }
+        presumed.delete(write.key);
+      }
+    },
+
     async load() {
-      const entries = (['user', 'account', 'logins', 'streams'] as const).map(database.read);
-      const [user, account, logins, streams] = await Promise.all(
-        [...entries, outbox.exclusively(outbox.reload)].map((reading) => reading.catch(() => undefined)),
+      const entries = (['user', 'logins', 'streams'] as const).map(database.read);
+      accountRead = database.read('account').then(
+        (account) => (lastAccount ??= account as Owner | undefined),
+        () => undefined,
+      );
+      const [user, logins, streams] = await Promise.all(
+        [...entries, accountRead, outbox.exclusively(outbox.reload)].map((reading) => reading.catch(() => undefined)),
       );
       outbox.logins = new Map(logins as [string, string][] | undefined);
-      lastAccount ??= account as Owner | undefined;
       outbox.lastUser ??= user as string | undefined;
       outbox.streams = (streams as string[] | undefined) ?? [];
       if (known.size > 0) {

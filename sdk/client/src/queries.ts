@@ -202,7 +202,7 @@ function addNamedRows(result: SqlResult): void {
 }
 
 export function createQueryCalls(
-  core: Pick<Core, 'namespace' | 'run' | 'request' | 'keys'>,
+  core: Pick<Core, 'namespace' | 'run' | 'request' | 'keys' | 'device'>,
   options: PlainOptions,
 ): QueryCalls {
   const { run } = core;

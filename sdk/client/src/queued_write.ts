@@ -46,6 +46,10 @@ export interface Stored<D extends Delivery = Delivery> extends QueuedWrite {
   digest?: number;
   /** True if the application has declared that it is harmless to apply the write again. */
   isRepeatable?: boolean;
+  /** The columns that an insert had before updates were merged into it. Versions up to 0.3.0 did not record them. */
+  insertColumns?: readonly string[];
+  /** The columns by which those updates have identified the row. */
+  keyColumns?: readonly string[];
   claimedBy?: string;
   claimedUntil?: number;
   /** The server's time in the last response before the write was made, if its tab had received one. */
@@ -57,6 +61,8 @@ export const isPending = (write?: Stored) => write !== undefined && write.delive
 
 export const isAttempted = (write: Stored): write is Stored<Attempt> =>
   isPending(write) && write.delivery.is !== 'unsent';
+
+export const returnsRow = ({ request }: Stored) => request.sql!.endsWith('RETURNING *');
 
 /** Returns the packed error of a rejected write. */
 export const errorOf = (write?: Stored) => (write?.delivery.is === 'refused' ? write.delivery.error : undefined);

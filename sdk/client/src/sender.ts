@@ -7,25 +7,28 @@
 import { MAX_LATE_MS } from './attempt.js';
 import { claims } from './auth.js';
 import { ageOf, createClaims, hasExpired, type Claim } from './claims.js';
+import { tablesOf } from './classify.js';
 import type { Core } from './core.js';
 import type { Database } from './database.js';
 import { KalamError, notify, outcomeUnknown } from './errors.js';
 import { encode, isKeyless, isUnsent, mayHaveRun, pause, post, type PostOptions } from './http.js';
-import type { SqlRequest, SqlResponse } from './messages.js';
-import { tablesOf, type Outbox } from './outbox.js';
-import { isReplaced, isSameOwner, ownerOf } from './owner.js';
-import { isPending, packed, type QueuedWrite, type Stored } from './queued_write.js';
+import type { MeResponse, SqlRequest, SqlResponse } from './messages.js';
+import type { EpochLookup, Outbox } from './outbox.js';
+import { isReplaced } from './owner.js';
+import { isPending, packed, returnsRow, type QueuedWrite, type Stored } from './queued_write.js';
 import { keysOf } from './rows.js';
 import type { Contact, Servers } from './servers.js';
 import { stopwatch } from './timers.js';
+import type { Turns } from './turns.js';
 import { toBody, withValues } from './uploads.js';
 import { toParam } from './values/convert.js';
-import { rowRequest, rowResult, writtenRow, type RowWrite, type Writes } from './writes.js';
+import { rowRequest, rowResult, splitInsert, writtenRow, type RowWrite, type Writes } from './writes.js';
 
 /** The maximum number of waiting writes per user, and of rejected writes that are retained. */
 export const MAX_QUEUED = 1000;
 const RECENT_MS = 5000; // the age up to which a response replaces a probe, and a write to a STREAM table is sent
 const MAX_DELAY_MS = 5000;
+const MAX_QUOTA_WAIT_S = 60;
 const DATE_PRECISION_MS = 1000; // the header `Date` has whole seconds
 
 export interface SenderOptions {
@@ -37,7 +40,8 @@ export interface SenderOptions {
 
 /** The result of one attempt. */
 type Outcome =
-  | { is: 'committed'; response: SqlResponse }
+  /** `rest` is an update with the columns that an insert has omitted. */
+  | { is: 'committed'; response: SqlResponse; rest?: Stored }
   /** The table is a STREAM table. With `error`, the write has already failed. */
   | { is: 'stream'; error?: KalamError }
   | { is: 'rejected' | 'not run' | 'unknown'; error: KalamError };
@@ -58,8 +62,31 @@ const isPermanent = ({ status, retryable, code, retryAfterMs }: KalamError) =>
   status >= 400 &&
   status !== 401 &&
   !retryable &&
-  !(retryAfterMs! <= 60_000) &&
+  !(retryAfterMs! <= MAX_QUOTA_WAIT_S * 1000) &&
   (code !== 'HTTP_ERROR' || status === 413);
+
+/** Requests a token's account. Unlike a statement, that is always allowed. A proxy's rejection yields undefined. */
+const probe = (servers: Servers, token: string) =>
+  post<MeResponse>(servers, '/v1/api/auth/me', undefined, {
+    token,
+    method: 'GET',
+    isIdempotent: true,
+    isHedged: true,
+  }).catch((error: KalamError) =>
+    isPermanent(error) || [403, 404, 405].includes(error.status) ? undefined : Promise.reject(error),
+  );
+
+export function createEpochLookup(servers: Servers): EpochLookup {
+  let last: { token: string; age(): number; epoch: Promise<number | undefined> } | undefined;
+  return (token, maxAgeMs = Infinity) => {
+    if (last?.token !== token || last.age() > maxAgeMs) {
+      const epoch = probe(servers, token).then((me) => me && (me.epoch ?? 0));
+      last = { token, age: stopwatch(), epoch };
+      epoch.catch(() => (last = undefined));
+    }
+    return last.epoch;
+  };
+}
 
 /** Returns a recent response of the server, after a probe if necessary. Rejects if the server is unreachable. */
 export async function reach(servers: Servers, token: string): Promise<Contact> {
@@ -69,39 +96,42 @@ export async function reach(servers: Servers, token: string): Promise<Contact> {
   }
   const age = stopwatch();
   servers.contact = undefined;
-  // Unlike a statement, this request is always allowed. A proxy that rejects its path must not stop the queue.
-  await post(servers, '/v1/api/auth/me', undefined, { token, method: 'GET', isIdempotent: true, isHedged: true }).catch(
-    (error: KalamError) => isPermanent(error) || [403, 404, 405].includes(error.status) || Promise.reject(error),
-  );
+  await probe(servers, token);
   return servers.contact ?? { age };
 }
 
 /** Returns a copy of `write` with a different row, and the statement that writes this row. */
-const withRow = (write: Stored, row: RowWrite): Stored => ({
+const withRow = <W extends Stored>(write: W, row: RowWrite, returns = returnsRow(write)): W => ({
   ...write,
   row,
-  request: { ...write.request, ...rowRequest(row, write.request.sql!.endsWith('RETURNING *')) },
+  request: { ...write.request, ...rowRequest(row, returns) },
 });
 
 /**
  * Removes a committed write from the outbox, and updates the keys of later queued writes to the same row from the
  * response. This is needed if the server generated the key, or if rows are identified by `_seq`, which every write
- * changes.
+ * changes. Also adds `rest` to the queue, if it is set.
  */
-async function finish(outbox: Outbox, { key, id, digest, row }: Stored, answer: SqlResponse): Promise<void> {
+async function finish(
+  outbox: Outbox,
+  { key, id, digest, row }: Stored,
+  answer: SqlResponse,
+  rest?: Stored,
+): Promise<void> {
   const written = row && writtenRow(answer, toParam);
   const follows = ({ row: other }: Stored) =>
     other !== undefined &&
     (other.after === row!.id ||
       ('_seq' in other.keys && other.table === row!.table && other.keys._seq === row!.keys._seq));
   const later = written ? outbox.all().filter((write) => write.key !== key && follows(write)) : [];
-  await outbox.change([
-    { key, id, digest, answer },
-    ...later.map((write) => {
-      const keys = Object.fromEntries(keyColumns(answer).map((name) => [name, written![name]]));
-      return { key: write.key, write: withRow(write, { ...write.row!, keys, after: undefined }) };
-    }),
-  ]);
+  const keys = written && Object.fromEntries(keyColumns(answer).map((name) => [name, written[name]]));
+  // A write by `_seq` must return its row, because later ones need the new value.
+  const changed = [...later, ...(rest ? [rest] : [])].map((write) =>
+    keys && follows(write)
+      ? withRow(write, { ...write.row!, keys, after: undefined }, returnsRow(write) || '_seq' in keys)
+      : write,
+  );
+  await outbox.change([{ key, id, digest, answer }, ...changed.map((write) => ({ key: write.key, write }))]);
 }
 
 /** Returns true if `change` is an update or a delete whose key equals the values of `insert`. */
@@ -130,7 +160,7 @@ function changesTo(write: Stored, outbox: Outbox, nameOf: Writes['nameOf']): Sto
 
 /**
  * Marks a write as rejected and retains it for its user. If it is an insert, later changes to the row are merged into
- * it, and a later delete discards it. Returns the rejected write.
+ * it until it is retried, and a later delete discards it. Returns the rejected write.
  */
 async function markRejected(
   outbox: Outbox,
@@ -142,7 +172,8 @@ async function markRejected(
   const later = row?.kind === 'insert' ? changesTo(write, outbox, nameOf) : [];
   const revised = later.reduce((all, other) => withRow(all, withValues(all.row!, other.row!)), write);
   const refusal = { is: 'refused', error: packed(error) } as const;
-  const rejected = { ...revised, delivery: refusal };
+  const named = later.find((other) => !other.row!.after);
+  const rejected = { ...revised, ...(named && { keyColumns: Object.keys(named.row!.keys) }), delivery: refusal };
   // A delete cannot name a generated key that is unknown, so the user must learn that the row may remain.
   const isUnknown = error.code === 'OUTCOME_UNKNOWN';
   const isRemoved = later.some(({ row }) => row!.kind === 'remove' && !(isUnknown && row!.after));
@@ -170,6 +201,7 @@ export function createSender(
   outbox: Outbox,
   database: Database,
   { nameOf }: Writes,
+  turns: Turns,
   { onConflict, waitForQuota = true }: SenderOptions,
 ): (skipsBackoff?: boolean) => Promise<void> {
   const { callers } = outbox;
@@ -262,6 +294,7 @@ export function createSender(
     const options = {
       idempotencyKey,
       isKeyOptional,
+      maxWaitS: waitForQuota ? MAX_QUOTA_WAIT_S : 0,
       isIdempotent: isRepeatable,
       fetch: callers.get(write.key)?.fetch,
       ...(!isRepeatable && { keyAge }),
@@ -324,13 +357,53 @@ export function createSender(
     }
   }
 
+  /**
+   * Works like `attempt`, but also delivers an insert into which version 0.3.0 has merged updates without a record of
+   * their columns. The server names one such column in each rejection, and those columns become a separate update. The
+   * keys are derived from the write's, and the server remembers each rejection, so every retry takes the same steps.
+   */
+  async function attemptMerged(claim: Claim, token: string, contact: Contact): Promise<Outcome> {
+    const { write } = claim;
+    const { key, user, epoch, createdAt, notBefore, request, row } = write;
+    const columns: string[] = [];
+    let update: RowWrite | undefined;
+    let outcome = await attempt(claim, token, contact);
+    while (row?.kind === 'insert' && !write.insertColumns && outcome.is === 'rejected') {
+      const { sqlstate, column = '' } = outcome.error;
+      if (sqlstate !== '42501' || !(column in row.values) || columns.includes(column)) {
+        break;
+      }
+      columns.push(column);
+      const parts = splitInsert(row, columns, returnsRow(write) ? [] : ['id']);
+      update = parts[1];
+      const insert = withRow(
+        { ...write, key: `${key} ${columns.length}` },
+        parts[0],
+        returnsRow(write) || !!update.after,
+      );
+      outcome = await attempt({ ...claim, write: insert }, token, contact);
+    }
+    if (!update || outcome.is !== 'committed') {
+      return outcome;
+    }
+
+    // The update follows the waiting ones, so it must not overwrite their values.
+    const later = changesTo(write, outbox, nameOf).map((other) => other.row!);
+    const values = Object.entries(update.values).filter(([name]) => !later.some((other) => name in other.values));
+    if (values.length === 0 || later.some(({ kind }) => kind === 'remove')) {
+      return outcome;
+    }
+    const rest: Stored = { key: update.id, user, epoch, createdAt, notBefore, request, delivery: { is: 'unsent' } };
+    return { ...outcome, rest: withRow(rest, { ...update, values: Object.fromEntries(values) }, false) };
+  }
+
   /** Sends one write, and records its outcome. Rejects if that is not final. */
   async function send(claim: Claim, token: string, contact: Contact): Promise<void> {
     const { write } = claim;
-    const outcome = await attempt(claim, token, contact);
+    const outcome = await attemptMerged(claim, token, contact);
     switch (outcome.is) {
       case 'committed':
-        return finish(outbox, write, outcome.response);
+        return finish(outbox, write, outcome.response, outcome.rest);
       case 'stream':
         return dequeue(write, outcome.error);
       case 'rejected':
@@ -353,13 +426,22 @@ export function createSender(
       return 'idle'; // do not request credentials
     }
     const token = await tokens.current();
-    const owner = ownerOf(claims(token));
-    const isOwn = (write: Stored) => isSameOwner(tokens, write, owner);
-    if (!waiting().some(isOwn)) {
+    if (!waiting().some(({ user }) => tokens.isSameUser(user, claims(token).sub ?? ''))) {
       return 'idle';
     }
     try {
+      // A provider's token remains valid if its account is replaced, so an old result does not suffice.
+      const owner = await outbox.verify(token, RECENT_MS);
+      await outbox.restamp(owner);
+      const isOwn = (write: Stored) => outbox.owns(owner, write);
+      if (!waiting().some(isOwn)) {
+        return 'idle';
+      }
       const contact = await reach(servers, token);
+      if (turns.running().length > 0) {
+        await Promise.all(turns.running());
+        return 'sent';
+      }
       const claim = await next(isOwn, contact.date);
       if (!('write' in claim)) {
         return claim.is;

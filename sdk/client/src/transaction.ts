@@ -5,7 +5,7 @@ import { isUnavailable, pause, withParams, type PostOptions, type RequestOptions
 import type { SqlRequest, SqlResponse, SqlStatement } from './messages.js';
 
 type Run = Core['run'];
-type Server = Pick<Core, 'namespace' | 'request' | 'keys'>;
+type Server = Pick<Core, 'namespace' | 'request' | 'keys' | 'device'>;
 
 export interface TransactionOptions extends RequestOptions {
   /**
@@ -98,6 +98,7 @@ async function attempt<T>(
 }
 
 export async function inTransaction<T>(server: Server, work: (run: Run) => T, options?: TransactionOptions) {
+  await server.device?.drain(options?.signal);
   let path = '/v1/api/sql';
   for (let n = 1; ; n++) {
     try {

@@ -57,6 +57,29 @@ export const rowRequest = ({ kind, table, values, keys, json_strings }: RowWrite
   return { sql: returns ? `${sql} RETURNING *` : sql, params, json_strings };
 };
 
+/**
+ * Splits an insert into one without `columns`, and an update that sets them. The update identifies the row by the values
+ * of `keyColumns`. If one is missing, the insert must return its row.
+ */
+export function splitInsert(
+  row: RowWrite,
+  columns: readonly string[],
+  keyColumns: readonly string[] = [],
+): [RowWrite, RowWrite] {
+  const select = (test: (name: string) => boolean) =>
+    Object.fromEntries(Object.entries(row.values).filter(([name]) => test(name)));
+  const values = select((name) => !columns.includes(name));
+  const hasKey = keyColumns.length > 0 && keyColumns.every((name) => values[name] != null);
+  const update: RowWrite = {
+    ...row,
+    id: `${row.id} update`,
+    kind: 'update',
+    values: select((name) => columns.includes(name)),
+    ...(hasKey ? { keys: select((name) => keyColumns.includes(name)) } : { after: row.id }),
+  };
+  return [{ ...row, values }, update];
+}
+
 /** Returns the result of a `rowRequest`. If that was lost, returns the one with only the row's key, if any. */
 export const rowResult = ({ results, key }: SqlResponse & { key?: SqlResult }): SqlResult | undefined =>
   key ?? results[0];
