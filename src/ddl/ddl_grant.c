@@ -32,17 +32,6 @@ static enum kl_rc change_function(
     return kl_cat_change_function(d->catalog, g->name.ns, &function, &function, kl__ddl_now_us(d->run->engine), err);
 }
 
-/* Returns true if DISALLOW INSERT has named a column that an insert can still set, because UPDATE allows it. */
-static bool stays_insertable(const struct kl_table *t, const struct kl_privilege_change *change) {
-    bool inserts = change->is_allow && change->revokes && kl_table_operations(t) & KL_PRIVILEGE_INSERT;
-    for (size_t i = 0; inserts && i < t->n_cols; i++) {
-        if (change->on_columns[i] & KL_PRIVILEGE_INSERT && kl_column_operations(t, i) & KL_PRIVILEGE_UPDATE) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static enum kl_rc change_table(
     struct kl__ddl *d, const struct kl_plan_grant *g, bool *ret_is_public, struct kl_err *err) {
     const struct kl_alter alter = {.op = KL_ALTER_PRIVILEGES, .privileges = &g->change};
@@ -51,10 +40,6 @@ static enum kl_rc change_table(
     KL_TRY(kl_cat_alter_table(d->catalog, ns, name, &alter, kl__ddl_now_us(d->run->engine), &version, err));
     const struct kl_table *t = kl_cat_table(kl_catalog_draft(d->catalog), ns, name);
     *ret_is_public = t->privileges.granted[KL_GRANTEE_PUBLIC] & g->change.on_table;
-    if (stays_insertable(t, &g->change)) {
-        kl__ddl_add_warning(d, "an insert can still set the columns that ALLOW UPDATE names; disallow those too, or "
-                               "grant INSERT only on the other columns");
-    }
     return KL_OK;
 }
 

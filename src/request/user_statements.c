@@ -188,7 +188,12 @@ static enum kl_rc check(struct kl_engine *e, struct request *r, struct kl_err *e
     }
     kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
     if (!match(e, cat, r)) {
-        return report_unlisted(e, r, err);
+        const struct kl_operation_request operation = operation_of(r);
+        const enum kl_rc rc = report_unlisted(e, r, err);
+        if (rc != KL_OK) {
+            kl_sql_explain_unlisted(cat, &operation, err);
+        }
+        return rc;
     }
     if (r->entry != NULL) {
         kl__allow_log_add_use(e, r->ns, r->entry);

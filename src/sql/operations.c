@@ -26,6 +26,7 @@ struct form {
     bool is_qualified;
     const struct kl_table *table;
     uint8_t uses[SEQ + 1];
+    const char *update_only; /* set if an INSERT fails only because of columns that UPDATE allows, such as this one */
 };
 
 /* ---- tokens ---- */
@@ -252,10 +253,17 @@ static bool match_table(struct form *f, unsigned operation) {
         return false;
     }
 
-    /* An insert may have the columns of UPDATE, because the offline queue merges updates into a rejected insert. */
     bool is_allowed = kl_table_operations(t) & operation && (!returns || t->privileges.returning & operation);
+    const char *update_only = NULL;
     for (size_t i = 0; is_allowed && i < t->n_cols; i++) {
-        is_allowed = !(f->uses[i] & operation) || kl_column_operations(t, i) & (operation | KL_PRIVILEGE_UPDATE);
+        if (f->uses[i] & operation && !(kl_column_operations(t, i) & operation)) {
+            is_allowed = kl_column_operations(t, i) & KL_PRIVILEGE_UPDATE;
+            update_only = t->cols[i].name;
+        }
+    }
+    if (is_allowed && update_only != NULL) {
+        f->update_only = update_only;
+        is_allowed = false;
     }
     if (!is_allowed && f->suggestion != NULL) {
         kl_operation_text(t, operation, f->uses, returns, f->suggestion);
@@ -383,13 +391,11 @@ static bool match_select(struct form *f) {
     return find_table(f) && take_watch(f) && match_table(f, KL_PRIVILEGE_SELECT);
 }
 
-bool kl_sql_match_operation(
-    const struct kl_cat *cat, const struct kl_operation_request *request, struct kl_buf *suggestion) {
-    struct form form = {.cat = cat, .request = request, .suggestion = suggestion}, *f = &form;
-    if (request->sql.len == 0) {
+static bool match_statement(struct form *f) {
+    if (f->request->sql.len == 0) {
         return false;
     }
-    kl_sql__scan_init(&f->lexer, request->sql);
+    kl_sql__scan_init(&f->lexer, f->request->sql);
     advance(f);
     if (take(f, "insert")) {
         return take(f, "into") && take_object(f) && find_table(f) && take_row(f) && match_table(f, KL_PRIVILEGE_INSERT);
@@ -402,6 +408,21 @@ bool kl_sql_match_operation(
         return take(f, "from") && take_object(f) && find_table(f) && take_key(f) && match_table(f, KL_PRIVILEGE_DELETE);
     }
     return take(f, "select") && match_select(f);
+}
+
+bool kl_sql_match_operation(
+    const struct kl_cat *cat, const struct kl_operation_request *request, struct kl_buf *suggestion) {
+    return match_statement(&(struct form){.cat = cat, .request = request, .suggestion = suggestion});
+}
+
+void kl_sql_explain_unlisted(const struct kl_cat *cat, const struct kl_operation_request *request, struct kl_err *err) {
+    struct form f = {.cat = cat, .request = request};
+    if (!match_statement(&f) && f.update_only != NULL) {
+        kl_err_set_column(err, f.table->ns, f.table->name, f.update_only);
+        kl_err_hint(err,
+            "Column \"%s\" is allowed only in an update. Set it after the insert, or add it to ALLOW INSERT.",
+            f.update_only);
+    }
 }
 
 /* ---- examples ---- */
@@ -420,7 +441,6 @@ bool kl_sql_column_is_required(const struct kl_column *c) {
 /* The form of an example. If it is zeroed, the example needs all the privileges of its operation. */
 struct example {
     const struct kl_session *user; /* if set, the example has only the columns and the result that this user may use */
-    bool has_updated;              /* an INSERT also has the columns that only UPDATE names */
     bool is_minimal;               /* an INSERT has only the required columns, and a SELECT does not name _seq */
     const uint16_t *key;           /* the columns that identify the row of an UPDATE or DELETE instead of _seq */
     size_t n_key;
@@ -431,7 +451,7 @@ static bool is_granted(const struct kl_table *t, unsigned privilege, struct exam
 }
 
 static bool writes_column(const struct kl_table *t, unsigned operation, struct example form, size_t col) {
-    const bool is_named = kl_column_operations(t, col) & (operation | (form.has_updated ? KL_PRIVILEGE_UPDATE : 0));
+    const bool is_named = kl_column_operations(t, col) & operation;
     const bool is_wanted = !form.is_minimal || kl_sql_column_is_required(&t->cols[col]);
     return is_named && is_wanted && is_granted(t, operation, form, (int)col);
 }
@@ -481,13 +501,10 @@ static size_t put_example(const struct kl_table *t, unsigned operation, struct e
 enum kl_rc kl_sql_each_example(
     const struct kl_table *t, unsigned operation, kl_sql_visit_example *visit, void *ctx, struct kl_err *err) {
     const struct kl_session user = kl_sql_any_user();
-    kl_autofree struct example *forms = kl_xcalloc(3 + t->n_indexes, sizeof(*forms));
+    kl_autofree struct example *forms = kl_xcalloc(2 + t->n_indexes, sizeof(*forms));
     size_t n = 1;
-    if (operation == KL_PRIVILEGE_SELECT) {
+    if (operation == KL_PRIVILEGE_SELECT || operation == KL_PRIVILEGE_INSERT) {
         forms[n++].is_minimal = true;
-    } else if (operation == KL_PRIVILEGE_INSERT) {
-        forms[n++] = (struct example){.has_updated = true, .is_minimal = true};
-        forms[n++].has_updated = true;
     } else {
         forms[n++] = (struct example){.key = t->pk, .n_key = t->n_pk};
         for (size_t i = 0; i < t->n_indexes; i++) {

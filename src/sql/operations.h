@@ -30,6 +30,8 @@ struct kl_operation_request {
  * objects exist, appends the ALLOW statement that it needs to `suggestion`, which may be NULL. */
 bool kl_sql_match_operation(
     const struct kl_cat *cat, const struct kl_operation_request *request, struct kl_buf *suggestion);
+/* Adds a column and a hint to the error of an unlisted INSERT, if only columns that UPDATE allows make it unlisted. */
+void kl_sql_explain_unlisted(const struct kl_cat *cat, const struct kl_operation_request *request, struct kl_err *err);
 /* Returns the error that keeps the role `user` from using an allowed operation of the table, or KL_OK. */
 enum kl_rc kl_sql_check_operation(struct kl_cat *cat, const struct kl_table *t, unsigned operation, struct kl_err *err);
 /* Does the same for an allowed function of the namespace `ns`. */

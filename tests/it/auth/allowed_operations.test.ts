@@ -39,11 +39,7 @@ test('entries accumulate, and open only what they name', async () => {
   await root.all(`CREATE USER TABLE app.t (id SERIAL PRIMARY KEY, a INT, b INT, c INT);
     ALLOW INSERT (a) ON app.t RETURNING; ALLOW UPDATE (b) ON app.t`);
   const update = 'UPDATE app.t SET b = $1 WHERE id = $2';
-  await accepts(
-    update,
-    'INSERT INTO app.t DEFAULT VALUES RETURNING *',
-    'INSERT INTO app.t (a, b) VALUES (DEFAULT, $1)',
-  );
+  await accepts(update, 'INSERT INTO app.t DEFAULT VALUES RETURNING *', 'INSERT INTO app.t (a) VALUES (DEFAULT)');
   await accepts('SELECT a, b FROM app.t LIMIT 0');
   await rejects(
     `${update} RETURNING *`,
@@ -64,10 +60,10 @@ test('entries accumulate, and open only what they name', async () => {
   await root.ok('DISALLOW INSERT (c) ON app.t');
   await rejects(update, 'INSERT INTO app.t DEFAULT VALUES');
 
-  // A name that was not allowed removes nothing, and one that stays insertable causes a warning.
+  // A name that was not allowed removes nothing.
   await root.all('ALLOW INSERT (), UPDATE (b) ON app.t; DISALLOW INSERT (a) ON app.t');
   assert.equal((await entriesOf('t')).length, 2);
-  assert.match(JSON.stringify(await root.ok('DISALLOW INSERT (b) ON app.t')), /can still set/);
+  await rejects('INSERT INTO app.t (b) VALUES ($1)');
   await root.ok('DISALLOW INSERT, UPDATE ON app.t');
 
   for (const rest of [
@@ -113,6 +109,34 @@ test('no spelling of a parameter equals several keys', async () => {
       assert.ok(changed.length <= 1, body);
     }
   }
+});
+
+test('an insert cannot set a column that only UPDATE allows', async () => {
+  await root.all(`CREATE USER TABLE app.posts (id SERIAL PRIMARY KEY, body TEXT, approved INT, photo FILE, secret INT);
+    ALLOW INSERT (body), UPDATE (approved, photo) ON app.posts`);
+  const errorOf = async (columns: string) => {
+    const sql = `INSERT INTO app.posts (${columns}) VALUES ($1, $2)`;
+    return (await ann.fail(sql, 'PERMISSION_DENIED', UNLISTED, ['a', 1])) as { column?: string; hint?: string };
+  };
+  const { column, hint } = await errorOf('body, approved');
+  assert.equal(column, 'approved');
+  assert.match(hint!, /ALLOW INSERT/);
+  assert.equal((await errorOf('secret, approved')).column, undefined);
+  await rejects(
+    'INSERT INTO app.posts (approved) VALUES (DEFAULT)',
+    'INSERT INTO app.posts (body, approved) VALUES ($1, $2), ($3, $4)',
+    'INSERT INTO app.posts (body) VALUES ($1) ON CONFLICT (id) DO UPDATE SET approved = $2',
+  );
+
+  const form = new FormData();
+  form.set('sql', "INSERT INTO app.posts (photo) VALUES (FILE('a'))");
+  form.set('file:a', new Blob(['a']), 'a.txt');
+  const headers = { authorization: `Bearer ${ann.token}` };
+  assert.match(
+    await (await fetch(`${server.url}/v1/api/sql`, { method: 'POST', headers, body: form })).text(),
+    UNLISTED,
+  );
+  assert.deepEqual(await root.rows("EXECUTE AS USER 'ann' (SELECT id FROM app.posts)"), []);
 });
 
 test('entries follow their table or view', async () => {

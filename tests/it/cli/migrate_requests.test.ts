@@ -110,7 +110,7 @@ test('a file that breaks a listed request is rolled back', async (t) => {
     ['ALTER TABLE app.items RENAME code TO slug', /ALLOW DELETE ON app.items: .*"code"/],
     [
       `REVOKE ALL ON app.items FROM PUBLIC;
-       GRANT SELECT, UPDATE, DELETE, INSERT (id, code, state) ON app.items TO authenticated`,
+       GRANT SELECT, UPDATE, DELETE, INSERT (id, code) ON app.items TO authenticated`,
       /^breaking ALLOW INSERT.* ON app.items: .*$/,
     ],
     ['REVOKE UPDATE (name) ON app.cards FROM authenticated', /ALLOW UPDATE.* ON app.cards/],
