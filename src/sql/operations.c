@@ -391,6 +391,7 @@ static bool match_select(struct form *f) {
     return find_table(f) && take_watch(f) && match_table(f, KL_PRIVILEGE_SELECT);
 }
 
+/* Returns true if an allowed operation admits the form's request. */
 static bool match_statement(struct form *f) {
     if (f->request->sql.len == 0) {
         return false;

@@ -66,8 +66,8 @@ enum kl_rc kl__idempotency_fail_closed(struct kl_err *err);
 
 /* ---- arbitration.c ---- */
 extern const struct kl_peer_source kl__idempotency_service;
-/* Appends the request's record in a shard of any group to `out`, if there is one. If there is none or only a reservation,
- * stores the record `refusal`, unless that is empty. Called in the query pool; blocks. */
+/* Appends the request's record in a shard of any group to `out`. If there is none or only a reservation, stores the
+ * record `refusal`, unless that is empty. Called in the query pool; blocks. */
 enum kl_rc kl__idempotency_exchange(
     const struct kl__run *r, uint16_t shard, struct kl_slice refusal, struct kl_buf *out, struct kl_err *err);
 

@@ -13,6 +13,7 @@ bool kl__idempotency_is_refusal(struct kl_slice record) {
     return record.len > KL__RESPONSE_HEAD_BYTES && record.ptr[0] == KL__RESPONSE_REFUSAL;
 }
 
+/* Appends the record of the request's error to `out`, which must be empty. */
 static void encode(const struct kl__run *r, struct kl_buf *out) {
     const struct kl_err *err = r->err;
     kl_auto_buf codes = {0};
