@@ -313,6 +313,15 @@ $$
     const next = await device.openTab(path);
     await holds(next.getByLabel('Message', { exact: true }), 'A long draft');
     assert.doesNotMatch(await next.evaluate<string>('JSON.stringify(localStorage)'), /An edit/);
+
+    // Another account with the same name does not receive the draft.
+    await next.evaluate(() => {
+      const key = Object.keys(localStorage).find((one) => localStorage[one].includes('refresh_token'))!;
+      localStorage[key] = localStorage[key].replace('"created_at":"2', '"created_at":"3');
+    });
+    await next.reload();
+    await next.locator('article').first().waitFor();
+    assert.equal(await next.getByLabel('Message', { exact: true }).inputValue(), '');
     await next.goto(`${device.url}/#chat=abc`);
     await next.getByText('This link does not lead to a conversation.').waitFor();
   });

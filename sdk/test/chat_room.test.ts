@@ -426,6 +426,16 @@ async function checkDraft(room: Room) {
   await reads('A panorama');
   await shows('.chip');
 
+  // The draft of another account with the same name is deleted.
+  await page.evaluate(() => {
+    const key = Object.keys(localStorage).find((one) => one.endsWith(' account'))!;
+    localStorage[key] = 'an erased account';
+    localStorage[key.replace('inbox', 'draft').replace('account', '0')] = 'Inherited';
+  });
+  await page.reload();
+  await reads('A panorama');
+  assert.doesNotMatch(await page.evaluate('JSON.stringify(localStorage)'), /Inherited/);
+
   // A logout deletes all parts of a draft.
   await choose('A view?', 'Reply');
   await field('Attach a file').setInputFiles({ name: 'secret.txt', mimeType: 'text/plain', buffer: Buffer.from('1') });

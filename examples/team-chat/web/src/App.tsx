@@ -15,6 +15,16 @@ import { discardInbox, useInbox } from './useInbox';
 
 const onHashChange = onEvent('hashchange');
 
+// A new user can get the name of an erased one, and must not receive the data that the device has under that name.
+client.onUser((user) => {
+  const key = `inbox ${user?.id} account`;
+  if (user && localStorage[key] !== user.created_at) {
+    discardDrafts(user.id);
+    discardInbox(user.id);
+    localStorage[key] = user.created_at;
+  }
+});
+
 export function App() {
   const user = useUser();
   const route = useSyncExternalStore(onHashChange, () => location.hash.slice(1));

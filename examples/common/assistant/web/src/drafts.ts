@@ -1,5 +1,6 @@
 // Keeps unsent texts and images on the device, until they are sent or their user logs out. A draft belongs to the tab
 // that holds its lock, so tabs never overwrite each other. After that tab has closed or reloaded, the next one takes it.
+import type { User } from '@kalamdb/client';
 import { useSyncExternalStore } from 'react';
 import { client } from './client';
 import { toStorable } from './validate';
@@ -17,8 +18,9 @@ export interface Draft {
 const drafts = new Map<string, Draft>();
 const listeners = new Set<() => void>();
 
-const pathOf = (name: string, user = client.currentUser()?.id ?? '') =>
-  `/drafts/${encodeURIComponent(user)}/${encodeURIComponent(name)}`;
+// The id does not identify an account, because a new user can get the name of an erased one.
+const pathOf = (name: string, user = client.currentUser()) =>
+  `/drafts/${encodeURIComponent(`${user?.id} ${user?.created_at}`)}/${encodeURIComponent(name)}`;
 const storedKeys = (prefix: string) => Object.keys(localStorage).filter((key) => key.startsWith(prefix));
 /** Opens the cache of images, which would not fit into localStorage. It rejects on a page without HTTPS. */
 const openImages = async () => caches.open('drafts');
@@ -112,7 +114,7 @@ function forget(prefix: string) {
 }
 
 /** Deletes the drafts of one conversation or of all, in every tab. The default is the current user. */
-export function discardDrafts({ conversation = '', user }: { conversation?: string; user?: string } = {}) {
+export function discardDrafts({ conversation = '', user }: { conversation?: string; user?: User } = {}) {
   const prefix = pathOf(conversation, user);
   forget(prefix);
   for (const key of storedKeys(prefix)) {

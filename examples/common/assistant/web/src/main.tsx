@@ -58,7 +58,7 @@ function App() {
   const pages = new Map([
     ['memory', <Memory key="memory" />],
     ['notes', <Notes key="notes" />],
-    ['settings', <Settings key="settings" email={email} onDeleted={() => discardDrafts({ user: user.id })} />],
+    ['settings', <Settings key="settings" email={email} onDeleted={() => discardDrafts({ user })} />],
   ]);
   if (!UUID.test(chat)) {
     pages.set('chat', <p className="empty muted">This link does not lead to a conversation.</p>);
