@@ -90,7 +90,7 @@ install_set() {
 [ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc \
     psql17 postgres18 seaweedfs kafka flink tink aws python-sdk assistant-web web-push team-chat-web \
     python-sdk-oldest programs-node programs-python lobehub activerecord \
-    react-native nextjs vue copilotkit synapse supabase-js supabase-python supabase-kotlin
+    react-native nextjs vue copilotkit synapse supabase-js supabase-python supabase-kotlin pyarrow
 for name in "$@"; do
     case "$name" in
     node | mcp | durable-streams | prisma | prisma6 | assistant-web | programs-node | react-native | nextjs | \
@@ -98,7 +98,7 @@ for name in "$@"; do
         install_set "$name" npm from_npm
         ;;
     python | python-sdk | python-sdk-oldest | dbt | mcp-python | mcp-python1 | tink | aws | programs-python | \
-        synapse | supabase-python)
+        synapse | supabase-python | pyarrow)
         python=python$(cat "$pins/$name/.python-version" 2>/dev/null || echo 3)
         install_set "$name" "$python" from_pypi
         ;;

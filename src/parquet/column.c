@@ -1,7 +1,7 @@
 /* Decodes the values of one column of a row group from its Parquet pages.
  *
  * It supports only what DuckDB writes with the options in write.c: version 1 data pages, ZSTD compression, optional
- * (nullable) columns, and one encoding per type.
+ * (nullable) columns, and either one compact encoding per type or PLAIN.
  *
  *   page:    Thrift header | ZSTD-compressed: [repetition levels, for an embedding] definition levels, values
  *   levels:  u32 length | run-length encoded and bit-packed runs
@@ -166,7 +166,31 @@ static bool read_split(struct kl_reader *r, struct values *v, size_t size, struc
     return true;
 }
 
-/* Decodes the v->n non-NULL values of a page. Returns false if the data is malformed or the encoding is not the one
+/* Decodes PLAIN integers of `size` bytes. */
+static bool read_plain_integers(struct kl_reader *r, struct values *v, size_t size) {
+    for (size_t i = 0; i < v->n; i++) {
+        v->numbers[i] = size == sizeof(int32_t) ? (int32_t)kl_read_le32(r) : (int64_t)kl_read_le64(r);
+    }
+    return !r->failed;
+}
+
+/* Decodes PLAIN byte arrays, each of which follows its length. Concatenates them in the decompressed page. */
+static bool read_plain_byte_arrays(struct kl_reader *r, struct values *v) {
+    char *joined = (char *)r->ptr;
+    v->numbers[0] = 0;
+    for (size_t i = 0; i < v->n; i++) {
+        const struct kl_slice bytes = kl_read_bytes(r, kl_read_le32(r));
+        if (r->failed) {
+            return false;
+        }
+        memmove(joined + v->numbers[i], bytes.ptr, bytes.len);
+        v->numbers[i + 1] = v->numbers[i] + (int64_t)bytes.len;
+    }
+    v->bytes = joined;
+    return true;
+}
+
+/* Decodes the v->n non-NULL values of a page. Returns false if the data is malformed or the encoding is not one that is
  * expected for the physical type. */
 static bool read_values(
     struct kl_reader *r, unsigned physical, uint64_t encoding, struct values *v, struct kl_arena *arena) {
@@ -176,11 +200,21 @@ static bool read_values(
     switch (physical) {
     case INT32:
     case INT64:
+        if (encoding == PLAIN) {
+            return read_plain_integers(r, v, physical == INT32 ? 4 : 8);
+        }
         return encoding == DELTA_BINARY_PACKED && read_deltas(r, v->numbers, v->n);
     case BYTE_ARRAY:
+        if (encoding == PLAIN) {
+            return read_plain_byte_arrays(r, v);
+        }
         return encoding == DELTA_LENGTH_BYTE_ARRAY && read_byte_arrays(r, v);
     case FLOAT:
     case DOUBLE:
+        if (encoding == PLAIN) {
+            v->bytes = kl_read_bytes(r, v->n * (physical == FLOAT ? 4 : 8)).ptr;
+            return !r->failed;
+        }
         return encoding == BYTE_STREAM_SPLIT && read_split(r, v, physical == FLOAT ? 4 : 8, arena);
     default:
         v->bytes = kl_read_bytes(r, physical == BOOLEAN ? (v->n + 7) / 8 : v->n * 16).ptr;

@@ -84,16 +84,27 @@ uint64_t kl_parquet__entry_distance(const struct kl_segment *s, size_t group) {
     return bytes;
 }
 
-enum kl_rc kl_parquet__draft_block(
-    const struct kl_parquet__draft *d, size_t group, struct kl_block **ret, struct kl_err *err) {
+enum kl_rc kl_parquet__draft_group(
+    const struct kl_parquet__draft *d, size_t group, struct kl_parquet__group *ret, struct kl_err *err) {
     const struct kl_segment *s = d->segment;
     const struct kl_segment_part *part = &s->parts[group];
-    kl_autofree char *pages = kl_xmalloc(part->bytes);
-    const struct kl_parquet__group bytes = {.pages = kl_slice(pages, part->bytes),
+    char *pages = kl_xmalloc(part->bytes);
+    *ret = (struct kl_parquet__group){.bytes = pages,
+        .pages = kl_slice(pages, part->bytes),
         .entry = kl_slice(d->end.ptr + d->end.len - kl_parquet__entry_distance(s, group), part->footer_bytes),
         .at = kl_parquet__group_offset(s, group)};
-    KL_TRY(kl_parquet__read_at(d->fd, bytes.at, part->bytes, pages, err));
-    return kl_parquet__decode_group(d->write->table, s, group, &bytes, ret, err);
+    return kl_parquet__read_at(d->fd, ret->at, part->bytes, pages, err);
+}
+
+enum kl_rc kl_parquet__draft_block(
+    const struct kl_parquet__draft *d, size_t group, struct kl_block **ret, struct kl_err *err) {
+    struct kl_parquet__group bytes;
+    enum kl_rc rc = kl_parquet__draft_group(d, group, &bytes, err);
+    if (rc == KL_OK) {
+        rc = kl_parquet__decode_group(d->write->table, d->segment, group, &bytes, ret, err);
+    }
+    free(bytes.bytes);
+    return rc;
 }
 
 /* ---- reading a row group ---- */

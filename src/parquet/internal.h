@@ -120,6 +120,15 @@ struct kl_parquet__draft {
     int fd;
     struct kl_slice end; /* the bytes after the last row group: the footer, its length and the magic number */
 };
+/* Reads the footer of the draft `fd`, which has s->bytes bytes, into the row groups of *s. *ret_parts is a writable
+ * pointer to s->parts. *ret_end is the draft's `end`, whose bytes the caller frees, even after an error. */
+enum kl_rc kl_parquet__read_draft_end(int fd, struct kl_arena *arena, struct kl_segment *s,
+    struct kl_segment_part **ret_parts, struct kl_slice *ret_end, struct kl_err *err);
+/* Reads a row group of a draft. The caller frees ret->bytes, even after an error. */
+enum kl_rc kl_parquet__draft_group(
+    const struct kl_parquet__draft *d, size_t group, struct kl_parquet__group *ret, struct kl_err *err);
+/* Returns a source of the rows of a draft, with the slots of kl_parquet_write.rows. The caller closes it. */
+struct kl_source *kl_parquet__draft_rows(const struct kl_parquet__draft *d);
 /* Decodes a row group of a draft into a new block, which the caller releases. */
 enum kl_rc kl_parquet__draft_block(
     const struct kl_parquet__draft *d, size_t group, struct kl_block **ret, struct kl_err *err);

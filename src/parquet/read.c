@@ -154,6 +154,60 @@ static enum kl_rc encode_rows(const struct group_reader *r, struct kl_block *b, 
     return KL_OK;
 }
 
+/* ---- the rows of a draft ---- */
+
+struct draft_rows {
+    struct kl_source base;
+    const struct kl_parquet__draft *draft;
+    struct group_reader reader; /* the current row group */
+    size_t next_group, next_row;
+};
+
+static void release_group(struct group_reader *r) {
+    kl_arena_deinit(&r->arena);
+    free(r->vals);
+    free(r->group.bytes);
+    r->vals = NULL;
+    r->group.bytes = NULL;
+}
+
+/* Implements kl_source.next, and decodes the next row group when the current one has ended. */
+static enum kl_rc next_draft_row(struct kl_source *base, struct kl_val *row, struct kl_err *err) {
+    struct draft_rows *rows = KL_CONTAINER_OF(base, struct draft_rows, base);
+    struct group_reader *r = &rows->reader;
+    if (rows->next_row == r->n_rows) {
+        if (rows->next_group == rows->draft->segment->n_groups) {
+            return KL_E_END;
+        }
+        release_group(r);
+        kl_arena_init(&r->arena, KL_PARQUET__BLOCK_BYTES_MAX);
+        KL_TRY(kl_parquet__draft_group(rows->draft, rows->next_group++, &r->group, err));
+        KL_TRY(read_columns(r, err));
+        rows->next_row = 0;
+    }
+
+    for (size_t c = 0; c < r->n_cols; c++) {
+        row[c] = r->vals[c * r->n_rows + rows->next_row];
+    }
+    rows->next_row++;
+    return KL_OK;
+}
+
+static void close_draft_rows(struct kl_source *base) {
+    struct draft_rows *rows = KL_CONTAINER_OF(base, struct draft_rows, base);
+    release_group(&rows->reader);
+    free(rows);
+}
+
+struct kl_source *kl_parquet__draft_rows(const struct kl_parquet__draft *d) {
+    struct draft_rows *rows = kl_xcalloc(1, sizeof(*rows));
+    rows->base = (struct kl_source){.next = next_draft_row, .close = close_draft_rows};
+    rows->draft = d;
+    rows->reader.version = kl_parquet__version(d->write->table, d->segment->schema_version);
+    rows->reader.n_cols = KL_PARQUET__FIRST + rows->reader.version->n_cols;
+    return &rows->base;
+}
+
 /* ---- loading a block ---- */
 
 static void skip_other_columns(struct group_reader *r, const struct kl_parquet_projection *p) {

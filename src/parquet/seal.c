@@ -31,9 +31,9 @@ static enum kl_rc compute_checksums(const struct kl_parquet__sums *sums, int fd,
     return KL_OK;
 }
 
-/* Reads the footer of an open file, adds the row copy, and fills in the segment's row groups and checksums. */
-static enum kl_rc describe(
-    const struct kl_parquet_write *w, int fd, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
+enum kl_rc kl_parquet__read_draft_end(int fd, struct kl_arena *arena, struct kl_segment *s,
+    struct kl_segment_part **ret_parts, struct kl_slice *ret_end, struct kl_err *err) {
+    *ret_end = KL_SLICE_NONE;
     char end[KL_PARQUET__END_BYTES];
     uint32_t len;
     if (s->bytes < KL_PARQUET__MAGIC + KL_PARQUET__END_BYTES) {
@@ -46,17 +46,25 @@ static enum kl_rc describe(
         return kl_fail(err, KL_E_CORRUPT, "the file has no footer");
     }
     uint64_t start = s->bytes - KL_PARQUET__END_BYTES - len;
-    struct kl_segment_part *parts;
-    kl_autofree char *footer = kl_xmalloc(len + KL_PARQUET__END_BYTES);
-    KL_TRY(kl_parquet__read_at(fd, start, len + KL_PARQUET__END_BYTES, footer, err));
-    KL_TRY(kl_parquet__read_footer(kl_slice(footer, len), start, arena, s, &parts, err));
+    char *footer = kl_xmalloc(len + KL_PARQUET__END_BYTES);
+    *ret_end = kl_slice(footer, len + KL_PARQUET__END_BYTES);
+    KL_TRY(kl_parquet__read_at(fd, start, ret_end->len, footer, err));
+    return kl_parquet__read_footer(kl_slice(footer, len), start, arena, s, ret_parts, err);
+}
 
-    const struct kl_parquet__draft draft = {w, s, fd, kl_slice(footer, len + KL_PARQUET__END_BYTES)};
+/* Reads the footer of an open file, adds the row copy, and fills in the segment's row groups and checksums. */
+static enum kl_rc describe(
+    const struct kl_parquet_write *w, int fd, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
+    struct kl_segment_part *parts = NULL;
+    struct kl_parquet__draft draft = {.write = w, .segment = s, .fd = fd};
+    enum kl_rc rc = kl_parquet__read_draft_end(fd, arena, s, &parts, &draft.end, err);
+    kl_autofree char *footer = (char *)draft.end.ptr;
+    KL_TRY(rc);
     KL_TRY(kl_parquet__add_row_copy(&draft, &parts[s->n_groups].checksum, &s->bytes, err));
 
     struct kl_parquet__sums sums = {XXH3_createState(), XXH3_createState()};
     KL_ASSERT(sums.whole && sums.part);
-    enum kl_rc rc = compute_checksums(&sums, fd, draft.end, parts, s, err);
+    rc = compute_checksums(&sums, fd, draft.end, parts, s, err);
     XXH3_freeState(sums.whole);
     XXH3_freeState(sums.part);
     return rc;

@@ -5,11 +5,17 @@
  * group is bounded too. The positions of the row groups are then read back from the file.
  *
  * Dictionary encoding is disabled, because DuckDB's dictionaries treat -0 as 0, and because files are smaller and
- * faster to write without it. column.c can decode only the output of these options. */
+ * faster to write without it. column.c can decode only the output of these options.
+ *
+ * DuckDB computes the deltas of INT32 values in 64 bits, although the format requires them to wrap, and Arrow rejects
+ * the result if they overflow. A file in which they can is therefore written again, with the PLAIN encoding. */
+#include "base/format.h"
 #include "duckdb/api.h"
 #include "os/pacing.h"
-#include "parquet/internal.h"
+#include "parquet/file.h"
 
+#include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -19,6 +25,7 @@
 struct collector {
     struct kl_source base;
     const struct kl_parquet_write *write;
+    struct kl_source *draft_rows;    /* the rows of the first file while it is written again; otherwise NULL */
     struct kl_parquet__stats *stats; /* one element per column of the table */
     uint64_t rows, tombstones;
     int64_t first_seq, last_seq, first_tombstone;
@@ -54,6 +61,10 @@ static bool normalize_lineage(struct kl_val *row) {
  * statistics. */
 static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err *err) {
     struct collector *n = (struct collector *)base;
+    if (n->draft_rows != NULL) {
+        kl_pace_row();
+        return n->draft_rows->next(n->draft_rows, row, err);
+    }
     if (is_full(n)) {
         return KL_E_END;
     }
@@ -146,8 +157,10 @@ static enum kl_rc copy_rows(struct kl_parquet *c, struct collector *collector, s
     kl_buf_puts(&sql, ") TO ");
     put_file(&sql, plain_path(collector));
     /* By default, DuckDB would replace the link to a file in memory with a file on disk. */
-    kl_buf_puts(&sql, " (FORMAT parquet, PARQUET_VERSION V2, COMPRESSION zstd, COMPRESSION_LEVEL 2, ROW_GROUP_SIZE 1, "
-                      "DICTIONARY_SIZE_LIMIT 0, USE_TMP_FILE false)");
+    kl_buf_printf(&sql,
+        " (FORMAT parquet, PARQUET_VERSION %s, COMPRESSION zstd, COMPRESSION_LEVEL 2, ROW_GROUP_SIZE 1, "
+        "DICTIONARY_SIZE_LIMIT 0, USE_TMP_FILE false)",
+        collector->draft_rows != NULL ? "V1" : "V2");
     struct kl_duckdb_query q = {
         .sql = kl_buf_view(&sql),
         .scans = &(struct kl_duckdb_scan){cols, KL_PARQUET__FIRST + t->n_cols},
@@ -164,6 +177,53 @@ static enum kl_rc copy_rows(struct kl_parquet *c, struct collector *collector, s
     }
     free(cols);
     kl_buf_deinit(&sql);
+    return rc;
+}
+
+/* ---- the PLAIN encoding ---- */
+
+/* Returns true if two values of a column may differ by more than an INT32 can hold. Those of a decimal cannot. */
+static bool deltas_may_overflow(const struct collector *c) {
+    for (const struct kl_parquet__stats *s = c->stats; s < c->stats + c->write->table->n_cols; s++) {
+        if (kl_type_repr(s->type.id) == KL_REPR_INT32 && s->any && s->max.i - s->min.i > INT32_MAX) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Replaces the file with one that has the rows of `draft`, whose descriptor keeps the first file readable. */
+static enum kl_rc replace_draft(
+    struct kl_parquet *c, struct collector *collector, const struct kl_parquet__draft *draft, struct kl_err *err) {
+    if (collector->write->key != NULL) {
+        kl_memory_file_deinit(&collector->memory);
+        KL_TRY(kl_memory_file_init(&collector->memory, collector->write->file, err));
+    } else if (unlink(collector->write->file) != 0) {
+        return kl_fail(err, KL_E_IO, "cannot remove \"%s\": %s", collector->write->file, strerror(errno));
+    }
+
+    collector->draft_rows = kl_parquet__draft_rows(draft);
+    enum kl_rc rc = copy_rows(c, collector, err);
+    collector->draft_rows->close(collector->draft_rows);
+    collector->draft_rows = NULL;
+    return rc;
+}
+
+/* Writes the file again with the PLAIN encoding, because the caller's rows can be read only once. */
+static enum kl_rc rewrite_plain(struct kl_parquet *c, struct collector *collector, struct kl_err *err) {
+    struct kl_segment s = {.schema_version = collector->write->table->version, .rows = collector->rows};
+    struct kl_parquet__draft draft = {.write = collector->write, .segment = &s};
+    KL_TRY(kl_parquet__open_fd(plain_path(collector), O_RDONLY, &draft.fd, &s.bytes, err));
+
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    struct kl_segment_part *parts;
+    enum kl_rc rc = kl_parquet__read_draft_end(draft.fd, &arena, &s, &parts, &draft.end, err);
+    if (rc == KL_OK) {
+        rc = replace_draft(c, collector, &draft, err);
+    }
+    free((char *)draft.end.ptr);
+    close(draft.fd);
     return rc;
 }
 
@@ -200,6 +260,10 @@ static enum kl_rc write_segment(struct kl_parquet *c, struct collector *collecto
     if (collector->rows == 0) {
         return KL_E_END;
     }
+    if (deltas_may_overflow(collector) && KL_WRITES(KL_FORMAT_0_4)) {
+        KL_TRY(rewrite_plain(c, collector, err));
+    }
+
     s->schema_version = w->table->version;
     s->rows = collector->rows;
     KL_TRY(kl_parquet__seal(w, plain_path(collector), arena, s, err));
