@@ -3,6 +3,7 @@
 #include "catalog/internal.h"
 #include "types/array.h"
 #include "types/conform.h"
+#include "types/wide_decimal.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -172,8 +173,9 @@ static enum kl_rc cast_through(const struct kl_table *t, const struct kl_table_v
         const struct kl_column *to = &at->cols[at->from_current[col]];
         if (!kl_type_same(from->type, to->type)) {
             struct kl_val before = *v;
-            /* Without its modifier, a decimal type rounds a stored value instead of rejecting it. */
-            struct kl_type type = kl_type_scalar(to->type).id == KL_T_DECIMAL ? kl_type_unmodified(to->type) : to->type;
+            /* Without its modifier, a narrowed decimal type rounds a stored value instead of rejecting it. */
+            struct kl_type type =
+                kl_decimal_lacks_digits(kl_type_scalar(to->type)) ? kl_type_unmodified(to->type) : to->type;
             KL_TRY(kl_val_cast(&before, type, KL_CAST_EXPLICIT, arena, v, NULL));
         }
         kl_catalog__apply_label_rename(from->type.labels, to->type.labels, v);
@@ -290,7 +292,7 @@ enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice col
     if (t->id == KL_T_NULL) {
         *t = KL_TYPE(TEXT);
     } else if (kl_type_has_any_scale(*t)) {
-        *t = KL_TYPE_NUMERIC;
+        *t = kl_decimal_is_wide(*t) ? kl_decimal_wide(t->modifier) : KL_TYPE_NUMERIC;
     } else if (t->id == KL_T_DECIMAL) {
         t->modifier = kl_decimal_modifier(t->precision, t->scale);
     } else if (t->id == KL_T_EMBEDDING && t->dim == 0) {

@@ -1,6 +1,7 @@
 /* The types and encoding of arrays. See array.h for the format, and array_text.c for the conversions. */
 #include "types/array.h"
 #include "types/internal.h"
+#include "types/wide_decimal.h"
 
 #define HEADER_BYTES(dimensions) (2 + 8 * (size_t)(dimensions))
 /* A builder leaves this much space before its elements, so that it can add the header without moving them. */
@@ -38,7 +39,7 @@ struct kl_type kl_type_scalar(struct kl_type t) {
         return t;
     }
     struct kl_type element = kl_array_element(t);
-    return element.id == KL_T_DECIMAL && t.precision == 0 ? KL_TYPE(DECIMAL) : element;
+    return kl_type_has_any_scale(element) && !kl_decimal_is_wide(element) ? KL_TYPE(DECIMAL) : element;
 }
 
 /* ---- elements ---- */

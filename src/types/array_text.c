@@ -8,6 +8,7 @@
 #include "types/internal.h"
 #include "types/jsonb.h"
 #include "types/timestamp_number.h"
+#include "types/wide_decimal.h"
 
 #define QUOTED_BYTE_STEPS 4 /* CPU steps charged for checking and escaping one byte of an element */
 #define ELEMENT_STEPS 40    /* CPU steps charged for parsing or printing an element, in addition to its bytes */
@@ -29,7 +30,8 @@ static enum kl_rc add_cast(
 /* Returns true if add_cast does not change a value that already has the ID of the element type. */
 static bool keeps_elements(struct kl_type array, struct kl_type element) {
     return array.pg != (KL_PG_JSONB | KL_PG_ARRAY) && (element.id != KL_T_DECIMAL || element.precision == 0) &&
-           element.id != KL_T_EMBEDDING && element.id != KL_T_RECORD && element.id != KL_T_ENCRYPTED;
+           !kl_decimal_is_wide(element) && element.id != KL_T_EMBEDDING && element.id != KL_T_RECORD &&
+           element.id != KL_T_ENCRYPTED;
 }
 
 /* ---- parsing ---- */

@@ -7,6 +7,7 @@
 #include "base/float_text.h"
 #include "types/internal.h"
 #include "types/rounded_literal.h"
+#include "types/wide_decimal.h"
 
 #include <math.h>
 #include <stdio.h>
@@ -243,6 +244,11 @@ double kl_dec_to_double(__int128 v, int scale) {
 
 /* Reports that a value does not fit in t. A precision of 0 means that only the limit of 38 digits applies. */
 static enum kl_rc overflow(struct kl_type t, struct kl_err *err) {
+    if (kl_decimal_is_wide(t)) {
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+            "decimal out of range: the value does not fit in DECIMAL(%d, %d), or in %d digits",
+            kl_decimal_declared_precision(t), kl_decimal_declared_scale(t), KL_DEC_DIGITS);
+    }
     if (t.precision == 0) {
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
             "decimal out of range: at most %d digits", KL_DEC_DIGITS);
@@ -251,36 +257,57 @@ static enum kl_rc overflow(struct kl_type t, struct kl_err *err) {
         "decimal out of range: the value does not fit in DECIMAL(%u, %u)", (unsigned)t.precision, (unsigned)t.scale);
 }
 
-/* Returns the scale with which t was declared. It exceeds t.scale if the type was narrowed to 38 digits. */
-static int declared_scale(struct kl_type t) { return t.precision > 0 ? (int)(t.modifier & UINT16_MAX) : 0; }
+/* Rounds a number once, to the declared scale of the wide type t or to 38 significant digits. */
+static enum kl_rc parse_wide(struct kl_type t, struct kl_slice text, struct kl_val *ret, struct kl_err *err) {
+    struct dec_text number;
+    if (!scan(kl_slice_trim(text), &number)) {
+        return kl_types__bad_syntax(KL_T_DECIMAL, text, err);
+    }
+
+    const int declared = kl_decimal_declared_scale(t);
+    const int64_t whole = number.zero ? 0 : KL_MAX(number.point, (int64_t)0);
+    int64_t scale = KL_MIN((int64_t)declared, KL_DEC_DIGITS - whole);
+    __int128 v = 0;
+    while (scale >= 0 && at_scale(&number, (int)scale, &v) != KL_OK) {
+        scale--; /* rounding up has added a digit */
+    }
+
+    const bool vanishes = v == 0 && !number.zero && scale < declared;
+    const int64_t digits_max = kl_decimal_declared_precision(t) - declared + scale;
+    if (scale < 0 || vanishes || !kl_types__dec_fits(v, (int)KL_MIN(digits_max, (int64_t)KL_DEC_DIGITS))) {
+        return overflow(t, err);
+    }
+    *ret = kl_val_decimal(v, (uint8_t)scale);
+    return KL_OK;
+}
 
 /* Reports that a value has digits which the declaration of t keeps, but t cannot store. */
 static enum kl_rc fail_lost_digits(struct kl_type t, struct kl_err *err) {
     kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
-        "decimal out of range: DECIMAL(%u, %d) can store only %u fractional digits", (unsigned)(t.modifier >> 16),
-        declared_scale(t), (unsigned)t.scale);
-    kl_err_hint(err,
-        "Use round(value, %u), or declare DECIMAL(38, %u) to round every value. NUMERIC stores any 38 digits.",
-        (unsigned)t.scale, (unsigned)t.scale);
+        "decimal out of range: this DECIMAL(%d, %d) can store only %u fractional digits",
+        kl_decimal_declared_precision(t), kl_decimal_declared_scale(t), (unsigned)t.scale);
+    kl_err_hint(err, "Run ALTER COLUMN ... TYPE DECIMAL(%d, %d) to store any 38 digits, or use round(value, %u).",
+        kl_decimal_declared_precision(t), kl_decimal_declared_scale(t), (unsigned)t.scale);
     return KL_E_TYPE;
 }
 
 /* Fails if the number in `text`, when it is rounded to the declared scale of t, has digits that t cannot store. */
 static enum kl_rc check_lost_digits(struct kl_type t, struct kl_slice text, struct kl_err *err) {
     struct dec_text number;
-    if (declared_scale(t) <= t.scale || !scan(kl_slice_trim(text), &number) || number.zero) {
+    if (!kl_decimal_lacks_digits(t) || !scan(kl_slice_trim(text), &number) || number.zero) {
         return KL_OK;
     }
 
     /* The digits between the two scales vanish if they are all 0 and round down, or all 9 and round up. */
-    int n_zeros = declared_scale(t) - t.scale, n_nines = 0;
+    const int declared = kl_decimal_declared_scale(t);
+    int n_zeros = declared - t.scale, n_nines = 0;
     bool rounds_up = false;
     int64_t position = 1 - number.point; /* of the digit after the point, counted from 1 */
-    for (const char *p = number.digits; p < number.end && position <= declared_scale(t) + 1; p++) {
+    for (const char *p = number.digits; p < number.end && position <= declared + 1; p++) {
         if (*p == '.') {
             continue;
         }
-        if (position > declared_scale(t)) {
+        if (position > declared) {
             rounds_up = *p >= '5';
         } else if (position > t.scale) {
             n_zeros -= *p != '0';
@@ -288,7 +315,7 @@ static enum kl_rc check_lost_digits(struct kl_type t, struct kl_slice text, stru
         }
         position++;
     }
-    if ((rounds_up ? n_nines : n_zeros) == declared_scale(t) - t.scale) {
+    if ((rounds_up ? n_nines : n_zeros) == declared - t.scale) {
         return KL_OK;
     }
     return fail_lost_digits(t, err);
@@ -298,6 +325,10 @@ static enum kl_rc check_lost_digits(struct kl_type t, struct kl_slice text, stru
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     (void)arena;
+    if (kl_decimal_is_wide(t)) {
+        return parse_wide(t, text, ret, err);
+    }
+
     __int128 v;
     uint8_t scale;
     enum kl_rc rc = kl_types__dec_parse_at(text, t.precision ? t.scale : KL_DEC_SCALE_ANY, &v, &scale);
@@ -334,16 +365,7 @@ static enum kl_rc cast_float(const struct kl_types__cast *c, struct kl_val *ret)
     }
     const struct kl_float_digits digits = kl_float_round(c->v->d, c->v->type == KL_T_FLOAT ? 6 : 15);
     size_t len = kl_float_format(&digits, false, text);
-    __int128 unscaled;
-    uint8_t scale;
-    int wanted = c->to.precision ? c->to.scale : KL_DEC_SCALE_ANY;
-    if (kl_types__dec_parse_at(kl_slice(text, len), wanted, &unscaled, &scale) != KL_OK ||
-        (c->to.precision && !kl_types__dec_fits(unscaled, c->to.precision))) {
-        return overflow(c->to, c->err);
-    }
-    KL_TRY(check_lost_digits(c->to, kl_slice(text, len), c->err));
-    *ret = kl_val_decimal(unscaled, scale);
-    return KL_OK;
+    return parse(c->to, kl_slice(text, len), c->arena, ret, c->err);
 }
 
 /* Casts a number to DECIMAL, rounding it to the target's scale if it has one. An explicit cast also accepts a
@@ -360,8 +382,12 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     } else if (!kl_type_is_integer(v->type)) {
         return kl_types__parse_explicit(c, ret);
     }
-    if (scale > c->to.scale && declared_scale(c->to) > c->to.scale) {
-        char text[48];
+
+    char text[48];
+    if (kl_decimal_is_wide(c->to)) {
+        return parse_wide(c->to, kl_slice(text, kl_types__dec_text(unscaled, scale, text)), ret, c->err);
+    }
+    if (scale > c->to.scale && kl_decimal_lacks_digits(c->to)) {
         KL_TRY(check_lost_digits(c->to, kl_slice(text, kl_types__dec_text(unscaled, scale, text)), c->err));
     }
     if (c->to.precision) {
@@ -371,7 +397,7 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
         }
         scale = c->to.scale;
     }
-    if ((v->flags & KL_VAL_ROUNDED) && declared_scale(c->to) > c->to.scale && v->scale <= declared_scale(c->to)) {
+    if ((v->flags & KL_VAL_ROUNDED) && kl_decimal_lacks_digits(c->to) && v->scale <= kl_decimal_declared_scale(c->to)) {
         return fail_lost_digits(c->to, c->err);
     }
     *ret = kl_val_decimal(unscaled, scale);

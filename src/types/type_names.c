@@ -6,6 +6,7 @@
 #include "base/json.h"
 #include "types/conform.h"
 #include "types/internal.h"
+#include "types/wide_decimal.h"
 
 #define NAME_MAX_BYTES 120
 #define DIMENSION_MAX 8192
@@ -318,7 +319,8 @@ void kl_type_json_name(struct kl_type t, struct kl_buf *out) {
     }
     if (t.id == KL_T_DECIMAL) {
         /* If no precision is declared, report the maximum, so that strict clients receive numbers that they accept. */
-        unsigned precision = t.precision ? t.precision : 38, scale = t.precision ? t.scale : 10;
+        const struct kl_type fixed = kl_decimal_is_wide(t) ? kl_decimal_narrowed(t) : t;
+        unsigned precision = fixed.precision ? fixed.precision : 38, scale = fixed.precision ? fixed.scale : 10;
         kl_buf_printf(out, "{\"Decimal\":{\"precision\":%u,\"scale\":%u%s}}", precision, scale,
             t.precision ? "" : ",\"unconstrained\":true");
         return;
@@ -340,6 +342,9 @@ static enum kl_rc scalar_from_json_name(struct kl_slice json, struct kl_type *re
     int64_t precision, scale, dim;
     if (kl_slice_eq_str(kl_json_member(decimal, KL_S("unconstrained")), "true")) {
         *ret = KL_TYPE_NUMERIC;
+        if (kl_json_int(decimal, "scale", &scale) && scale >= 0 && scale <= KL_DEC_DIGITS) {
+            ret->scale = (uint8_t)scale;
+        }
         return KL_OK;
     }
     if (kl_json_int(decimal, "precision", &precision) && kl_json_int(decimal, "scale", &scale)) {

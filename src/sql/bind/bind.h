@@ -98,8 +98,4 @@ struct kl_query_input {
     size_t n_targets;
 };
 
-/* Returns the 38-digit type that substitutes for a DECIMAL with a higher precision. It preserves up to 20 of the
- * requested digits before the decimal point and reduces the scale to fit. */
-struct kl_type kl_sql__wide_decimal(int64_t precision, int64_t scale);
-
 #endif

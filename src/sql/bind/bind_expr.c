@@ -13,6 +13,7 @@
 #include "sql/expr/long_names.h"
 #include "sql/expr/uses.h"
 #include "sql/plan/earlier_rows.h"
+#include "types/wide_decimal.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
     return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "%s is not supported here", what);
@@ -288,6 +289,17 @@ enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct
     return kl_expr_call(&b->eb, name, args, language ? 3 : 2, position, ret, err);
 }
 
+/* Returns true in an index or a generated column, whose results are stored and must never change. */
+static bool is_immutable(const struct kl_binder *b) { return kl_sql__call_ctx(b) == NULL && !b->in_definition; }
+
+/* Gives an operand of a narrowed type (wide_decimal.h) its declared scale, which determines that of a quotient. */
+static enum kl_rc widen_decimal(struct kl_binder *b, struct kl_expr **e, struct kl_err *err) {
+    if (!kl_decimal_lacks_digits((*e)->type) || is_immutable(b)) {
+        return KL_OK;
+    }
+    return kl_expr_cast(&b->eb, *e, kl_decimal_wide((*e)->type.modifier), 0, e, err);
+}
+
 /* Binds a unary or binary operator. Row comparisons and @@ are handled separately. */
 static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *l = NULL, *r;
@@ -319,6 +331,10 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     if (l != NULL && compares) {
         KL_TRY(kl_expr_truncate_names(&b->eb, &l, &r, 1, err));
         KL_TRY(kl_expr_truncate_names(&b->eb, &r, &l, 1, err));
+    }
+    if (l != NULL && op_name(e).len == 1 && strchr("+-*/%^", op_name(e).ptr[0]) != NULL) {
+        KL_TRY(widen_decimal(b, &l, err));
+        KL_TRY(widen_decimal(b, &r, err));
     }
     KL_TRY(kl_expr_op(&b->eb, op_name(e), l, r, kl_sql__at(b, e->location), ret, err));
     if ((*ret)->kind == KL_EXPR_KIND_CALL && (*ret)->func->flags & KL_FUNC_SESSION) {
@@ -648,6 +664,8 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
         bool is_exact = arg->type.id == KL_T_DECIMAL || kl_type_is_integer(arg->type.id);
         to.precision = 0;
         to.scale = is_exact && !c->type_name->pct_type ? arg->type.scale : to.scale; /* index keys depend on this */
+    } else if (kl_decimal_is_wide(to) && is_immutable(b)) {
+        to = kl_decimal_narrowed(to); /* determines the encoding of index keys */
     }
     if (to.id == KL_T_TEXT) {
         KL_TRY(kl_expr_catalog_vector_text(&b->eb, &arg, err));

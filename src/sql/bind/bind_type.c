@@ -5,6 +5,7 @@
 #include "sql/bind/search_path.h"
 #include "sql/expr/uses.h"
 #include "types/composite.h"
+#include "types/wide_decimal.h"
 
 /* ---- enums and domains ---- */
 
@@ -127,15 +128,7 @@ static enum kl_rc write_mods(const PgQuery__TypeName *n, struct kl_buf *out) {
     return KL_OK;
 }
 
-struct kl_type kl_sql__wide_decimal(int64_t precision, int64_t scale) {
-    int64_t whole = KL_MIN(precision - scale, (int64_t)20);
-    return (struct kl_type){.id = KL_T_DECIMAL,
-        .precision = 38,
-        .scale = (uint8_t)KL_MIN(scale, 38 - whole),
-        .modifier = kl_decimal_modifier(precision, scale)};
-}
-
-/* Returns true if `name` is numeric(p, s) with a precision above 38, and stores a substitute type in *ret. Django casts
+/* Returns true if `name` is numeric(p, s) with a precision above 38, and stores its type in *ret. Django casts
  * a double to numeric(1000,15) in order to round it. */
 static bool is_wide_decimal(struct kl_slice name, struct kl_type *ret, int64_t *ret_scale) {
     const char *comma = memchr(name.ptr, ',', name.len);
@@ -147,7 +140,7 @@ static bool is_wide_decimal(struct kl_slice name, struct kl_type *ret, int64_t *
         precision > 1000 || scale < 0 || scale > precision) {
         return false;
     }
-    *ret = kl_sql__wide_decimal(precision, scale);
+    *ret = kl_decimal_wide(kl_decimal_modifier(precision, scale));
     *ret_scale = scale;
     return true;
 }

@@ -11,6 +11,7 @@
 #include "sql/command/parse_time.h"
 #include "sql/plan/dismiss_backfill.h"
 #include "types/array.h"
+#include "types/wide_decimal.h"
 
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (kl_column_is_reserved(name)) {
@@ -520,7 +521,8 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
 
     /* The cast must not round, truncate or validate differently from the column. */
     is_cast = is_cast && kl_type_same(type, a->type) &&
-              (kl_type_identical(type, a->type) || (!kl_type_needs_fit(type) && !kl_type_is_bpchar(type))) &&
+              (kl_type_identical(type, a->type) || (!kl_type_needs_fit(type) && !kl_type_is_bpchar(type) &&
+                                                       !kl_decimal_is_wide(kl_type_scalar(type)))) &&
               !must_store_cast(column_of(t, a->column), a->type);
     struct kl_parser ahead = *p;
     kl_sql__take(&ahead, "discard history");
@@ -564,13 +566,17 @@ static enum kl_rc cast_in_session_zone(
     return use_cast(p, c, to);
 }
 
-/* Returns true if kl_val_fit can change a value whose column changes its type. Readers do not apply that function. */
+/* Returns true if a column's new type can change a value in a way that readers do not apply. They never call
+ * kl_val_fit, and do not cast between types that are stored in the same way. */
 static bool fit_changes_values(struct kl_type from, struct kl_type to) {
     from = kl_type_scalar(from);
     to = kl_type_scalar(to);
     if (kl_type_is_temporal(to.id) && from.id != KL_T_DATE) {
         unsigned digits = kl_type_is_temporal(from.id) ? kl_type_seconds_digits(from) : KL_TYPE_SECONDS_DIGITS_MAX;
         return kl_type_seconds_digits(to) < digits;
+    }
+    if (kl_decimal_is_wide(to)) {
+        return kl_type_has_any_scale(from) && from.modifier != to.modifier;
     }
     if (to.id == KL_T_INTERVAL) {
         return to.modifier != 0 && (from.id != to.id || from.modifier != to.modifier);

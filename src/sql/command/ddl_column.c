@@ -7,6 +7,7 @@
 #include "sql/command/parse.h"
 #include "types/array.h"
 #include "types/pg_type.h"
+#include "types/wide_decimal.h"
 
 /* ---- types ---- */
 /* Skips the parenthesized modifiers after a type name, if there are any. */
@@ -47,7 +48,7 @@ static bool is_one_of(struct kl_slice word, const char *const *names) {
 }
 
 /* Recognizes a DECIMAL or NUMERIC with more than 38 digits, such as Prisma's default DECIMAL(65,30). If `ahead` is at
- * such a type, narrows it to a supported one, sets a notice and returns true. */
+ * such a type, stores it in *ret, sets a notice and returns true. */
 static bool is_wide_decimal(struct kl_parser ahead, struct kl_type *ret) {
     int64_t precision, scale = 0;
     ahead.err = NULL;
@@ -56,9 +57,8 @@ static bool is_wide_decimal(struct kl_parser ahead, struct kl_type *ret) {
         (kl_sql__take_punct(&ahead, ',') && kl_sql__take_count(&ahead, "", 0, precision, &scale) != KL_OK)) {
         return false;
     }
-    *ret = kl_sql__wide_decimal(precision, scale);
-    ahead.plan->notice = "DECIMAL precision is reduced to 38 digits, with at least 20 before the decimal point if that "
-                         "many were declared";
+    *ret = kl_decimal_wide(kl_decimal_modifier(precision, scale));
+    ahead.plan->notice = "DECIMAL precision is reduced to 38 significant digits";
     return true;
 }
 
@@ -211,7 +211,7 @@ enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret
             *ret_serial ? "serial" : kl_type_ops(ret->id)->name);
     }
     if (kl_type_has_any_scale(*ret)) {
-        *ret = KL_TYPE(DECIMAL); /* Each element keeps its own scale. */
+        ret->scale = 0; /* Each element keeps its own scale. */
     }
     *ret = kl_array_type(*ret);
     return KL_OK;

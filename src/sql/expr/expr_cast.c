@@ -16,6 +16,7 @@
 #include "sql/expr/uses.h"
 #include "sql/expr/wrapper.h"
 #include "types/array.h"
+#include "types/wide_decimal.h"
 
 /* ---- evaluating ---- */
 
@@ -226,6 +227,9 @@ static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struc
 static bool same_type(struct kl_type a, struct kl_type b) {
     if (a.id == KL_T_ARRAY && b.id == KL_T_ARRAY) {
         return a.pg == b.pg && b.precision == 0 && a.modifier == b.modifier;
+    }
+    if (kl_decimal_is_wide(b)) {
+        return kl_type_identical(a, b);
     }
     return a.id == b.id && (a.id != KL_T_DECIMAL || (a.precision == b.precision && a.scale == b.scale)) &&
            (a.id != KL_T_EMBEDDING || a.dim == b.dim);

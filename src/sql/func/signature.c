@@ -218,7 +218,7 @@ struct kl_type kl_sig_result(const struct kl_func *f, struct kl_expr *const *arg
         return (struct kl_type){.id = KL_T_DECIMAL, .precision = integer_digits(args)};
     case KL_SIG_ROUNDED_DECIMAL:
         if (args[0]->type.id == KL_T_DECIMAL && args[0]->type.precision == 0) {
-            return args[0]->type;
+            return kl_type_unmodified(args[0]->type);
         }
         return (struct kl_type){.id = KL_T_DECIMAL,
             .precision = (uint8_t)(args[0]->type.id == KL_T_DECIMAL ? KL_MIN(38, args[0]->type.precision + 1) : 38),

@@ -1,6 +1,7 @@
 /* Tests decimals: parsing and printing, rescaling against __int128 arithmetic, and conversion to double against long
  * double arithmetic. */
 #include "support.h"
+#include "types/wide_decimal.h"
 #include <math.h>
 
 static const char *formatted(__int128 v, int scale) {
@@ -160,6 +161,21 @@ static void test_to_double(void **state) {
     }
 }
 
+/* Checks a type of over 38 digits, and the narrowed type that the columns of formats 26 to 28 have instead. */
+static void test_wide(void **state) {
+    const struct kl_type wide = kl_decimal_wide(kl_decimal_modifier(65, 30)), narrowed = kl_decimal_narrowed(wide);
+    reads(wide, "0.0000000000000000000000000000004999999999999", "0.000000000000000000000000000000");
+    reads(wide, "-123456789.5", "-123456789.50000000000000000000000000000");
+    reads(wide, "99999999.9999999999999999999999999999995", "100000000.00000000000000000000000000000");
+    refused(
+        wide, "1e35", KL_E_TYPE, "decimal out of range: the value does not fit in DECIMAL(65, 30), or in 38 digits");
+
+    assert_true(kl_type_same(narrowed, dec(38, 18)));
+    reads(narrowed, "0.9999999999999999999999999999995", "1.000000000000000000");
+    refused(narrowed, "0.1234567890123456789", KL_E_TYPE,
+        "decimal out of range: this DECIMAL(65, 30) can store only 18 fractional digits");
+}
+
 int main(void) {
     seed_init();
     const struct CMUnitTest tests[] = {
@@ -168,6 +184,7 @@ int main(void) {
         cmocka_unit_test(test_text_round_trip),
         cmocka_unit_test(test_rescale),
         cmocka_unit_test(test_to_double),
+        cmocka_unit_test(test_wide),
     };
     return cmocka_run_group_tests(tests, setup, teardown);
 }
