@@ -130,7 +130,7 @@ void kl_function_properties_text(const struct kl_cat *cat, const char *ns, const
 
 void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger,
     kl_write_name *write_name, struct kl_buf *out) {
-    static const char *const events[] = {"INSERT", "DELETE", "UPDATE"};
+    static const char *const events[] = {"INSERT", "DELETE", "UPDATE", "TRUNCATE"};
     const char *separator = trigger->type & KL_TRIGGER_BEFORE ? " BEFORE " : " AFTER ";
     kl_buf_puts(out, "CREATE TRIGGER ");
     write_name(trigger->name, out);

@@ -48,6 +48,7 @@ enum kl_trigger_type {
     KL_TRIGGER_INSERT = 4,
     KL_TRIGGER_DELETE = 8,
     KL_TRIGGER_UPDATE = 16,
+    KL_TRIGGER_TRUNCATE = 32, /* only without KL_TRIGGER_ROW; stored from format 29 */
 };
 struct kl_trigger {
     const char *name;

@@ -8,6 +8,7 @@
 #include "catalog/sequence.h"
 #include "catalog/user_type.h"
 #include "request/lock_wait.h"
+#include "request/settings.h"
 #include "sql/exec/exec.h"
 #include "sql/plan/grant.h"
 #include "storage/rpc/routing.h"
@@ -86,7 +87,7 @@ static enum kl_rc lock_everywhere(struct kl__run *r, const struct kl_table *t, s
         .is_optional = lock.is_optional,
         .is_nowait = is_nowait,
         .since_ms = kl_clock_mono_ms(),
-        .timeout_ms = r->request->lock_timeout_ms,
+        .timeout_ms = kl__lock_timeout_ms(r),
         .until = &r->ctx.until};
     enum kl_rc rc;
     kl_pool_wait_begin();

@@ -6,6 +6,7 @@
 #include "request/lock_wait.h"
 #include "base/fault.h"
 #include "request/access.h"
+#include "request/settings.h"
 #include "storage/writer/locks/locks.h"
 
 #define POLL_MS 50 /* interval at which a waiting request checks its time limits and those of the lock's holders */
@@ -36,7 +37,8 @@ enum kl_rc kl__check_lock_wait(struct kl__run *r, int64_t waited_ms, struct kl_e
     if (r->engine->stopping) {
         return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
     }
-    if (r->request->lock_timeout_ms > 0 && waited_ms >= r->request->lock_timeout_ms) {
+    const int64_t timeout_ms = kl__lock_timeout_ms(r);
+    if (timeout_ms > 0 && waited_ms >= timeout_ms) {
         return kl_fail_state(err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout");
     }
     return kl_deadline_check(&r->ctx.until, err);

@@ -95,7 +95,8 @@ static enum kl_rc bind_pieces(
     KL_TRY_ALLOC(parts != NULL && ret->list != NULL, err);
     for (size_t i = 0; i < n_pieces; i++) {
         parts[i] = (struct kl_exec_part){.sql = pieces[i].text};
-        ret->list[ret->n++] = (struct kl__stmt){.part = &parts[i], .piece = i, .n_pieces = n_pieces};
+        ret->list[ret->n++] =
+            (struct kl__stmt){.text.text = pieces[i].text, .part = &parts[i], .piece = i, .n_pieces = n_pieces};
         KL_TRY(kl__run_bind_nested(n->txn->run, &ret->list[i], &n->arena, err));
     }
     return KL_OK;
@@ -458,6 +459,7 @@ static enum kl_rc run_instruction(struct nested *n, struct kl_routine_result *re
         statement.outer_checks = r->writer->deferred.checks;
     }
     for (size_t i = 0; i < plans.n; i++) {
+        KL_TRY(kl__txn_list_truncated(n->txn, &plans.list[i], err));
         KL_TRY(run_plan(n, &plans.list[i], ret, err));
     }
 

@@ -41,6 +41,18 @@ void kl__settings_end(struct kl__run *r) {
     }
 }
 
+int64_t kl__lock_timeout_ms(const struct kl__run *r) {
+    const int64_t own_ms = r->request->lock_timeout_ms;
+    int64_t ms;
+    if (settings_of(r) == NULL || !kl_settings_timeout(settings_of(r), KL_S("lock_timeout"), &ms)) {
+        return own_ms;
+    }
+
+    /* Without a connection, the limit may be that of a job, which stored code can only shorten. */
+    bool may_extend = r->request->session.connection != NULL || own_ms == 0;
+    return may_extend || (ms > 0 && ms < own_ms) ? ms : own_ms;
+}
+
 void kl__settings_apply(struct kl__run *r) {
     /* A function can set statement_timeout for any caller, but only an administrator chooses the actual limit. */
     struct kl_exec *x = r->request;

@@ -12,6 +12,8 @@
 bool kl__settings_begin(struct kl__run *r);
 /* Frees the run's store. */
 void kl__settings_end(struct kl__run *r);
+/* Returns the current limit on a wait for a lock, or 0. Stored code can change it while the request runs. */
+int64_t kl__lock_timeout_ms(const struct kl__run *r);
 /* Parses the timeouts of the run's store into r->timeout_ms and kl_exec.lock_timeout_ms. */
 void kl__settings_apply(struct kl__run *r);
 /* Runs SET or RESET. */

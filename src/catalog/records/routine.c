@@ -90,7 +90,7 @@ static enum kl_rc decode_inputs(struct kl_reader *r, struct kl_arena *arena, str
 }
 
 enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t) {
-    const uint64_t events = KL_TRIGGER_INSERT | KL_TRIGGER_DELETE | KL_TRIGGER_UPDATE;
+    const uint64_t events = KL_TRIGGER_INSERT | KL_TRIGGER_DELETE | KL_TRIGGER_UPDATE | KL_TRIGGER_TRUNCATE;
     uint64_t n = kl_read_varint(r);
     if (n == 0 || n > KL_TRIGGERS_MAX || !kl_table_is_stored(t)) {
         return KL_E_CORRUPT;
@@ -108,8 +108,10 @@ enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t) 
         KL_TRY(decode_text(r, &t->arena, &trigger->when));
         trigger->n_columns = kl_read_varint(r);
         uint64_t timing = type & ~events;
-        if (timing > (KL_TRIGGER_ROW | KL_TRIGGER_BEFORE) || timing == KL_TRIGGER_BEFORE ||
-            trigger->n_columns > t->n_cols) {
+        bool has_wrong_level = timing & KL_TRIGGER_ROW
+                                   ? (type & KL_TRIGGER_TRUNCATE) != 0
+                                   : timing == KL_TRIGGER_BEFORE && (type & events) != KL_TRIGGER_TRUNCATE;
+        if (timing > (KL_TRIGGER_ROW | KL_TRIGGER_BEFORE) || has_wrong_level || trigger->n_columns > t->n_cols) {
             return KL_E_CORRUPT;
         }
         trigger->type = (unsigned)type;

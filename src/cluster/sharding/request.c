@@ -53,7 +53,7 @@ static bool may_fire_triggers(struct kl_engine *e, const struct kl_plan *p) {
         return p->kind == KL_PLAN_COPY && p->table->n_triggers > 0;
     }
     bool fires = p->write->after_insert != NULL || p->write->after_update != NULL || p->write->after_delete != NULL ||
-                 kl_triggers_need_host(p->write);
+                 kl_triggers_need_host(p->write) || p->truncate; /* its triggers are bound when it runs */
     if (fires || (p->kind == KL_PLAN_INSERT && p->insert->conflict == NULL)) {
         return fires;
     }

@@ -8,6 +8,7 @@
  *     result     is unchanged | is missing | needs close; or the rows of an undo */
 #include "request/groups/shared_write.h"
 #include "base/err_codec.h"
+#include "request/settings.h"
 #include "sql/settings/session_codec.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
@@ -84,7 +85,7 @@ enum kl_rc kl__shared_undo_send(
     kl_buf_lstr(&c.request, r->ctx.session->user);
     kl_buf_lstr(&c.request, plan->token);
     kl_buf_varint(&c.request, (uint64_t)plan->since_us);
-    kl_buf_varint(&c.request, (uint64_t)r->request->lock_timeout_ms);
+    kl_buf_varint(&c.request, (uint64_t)kl__lock_timeout_ms(r));
 
     const struct kl_sink_col *cols = kl__fixed_columns(&r->stmts[r->current].bound).list;
     enum kl_rc rc = send_request(e, &c, r->request, err);

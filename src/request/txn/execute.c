@@ -7,6 +7,7 @@
 #include "sql/exec/reads.h"
 #include "sql/exec/routine.h"
 #include "sql/expr/node.h"
+#include "sql/sql.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/validate.h"
 
@@ -198,6 +199,30 @@ void kl__txn_begin_statement(struct kl__txn *x, struct kl__txn_statement *s, boo
     s->outer_checks = w->deferred.checks;
     s->unseen_seq = kl__writer_first_seq(w);
     s->steps = isolate(x);
+}
+
+enum kl_rc kl__txn_list_truncated(struct kl__txn *x, const struct kl__stmt *s, struct kl_err *err) {
+    if (s->n_pieces == 0 || !kl_plan_is_dml(s->bound.plan)) {
+        return KL_OK;
+    }
+    struct kl__trigger_queue *queue = x->statement->triggers;
+    struct kl__truncation *list = KL_ARENA_NEW(&queue->arena, struct kl__truncation);
+    uint32_t *tables = KL_ARENA_ARRAY(&queue->arena, uint32_t, s->n_pieces);
+    KL_TRY_ALLOC(list != NULL && tables != NULL, err);
+    *list =
+        (struct kl__truncation){.tables = tables, .is_first = s->piece == 0, .is_last = s->piece + 1 == s->n_pieces};
+    queue->truncation = list;
+
+    /* The plans of the other pieces are missing or outdated if the request has run DDL. */
+    struct kl_sql_budget budget = kl__run_nested_budget(x->run);
+    const struct kl_sql_ctx ctx = {.cat = x->run->writer->cat, .session = &s->session, .budget = &budget};
+    for (size_t i = 0; (list->is_first || list->is_last) && i < s->n_pieces; i++) {
+        struct kl_bound piece;
+        KL_TRY(kl_sql_bind(&ctx, (s - s->piece)[i].text.text, NULL, 0, &queue->arena, &piece, err));
+        tables[list->n_tables++] = piece.plan->table->id;
+        kl_bound_release(&piece);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__txn_end_statement(struct kl__txn *x, struct kl_err *err) {

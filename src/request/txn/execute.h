@@ -42,6 +42,8 @@ struct kl__txn_part {
 #define kl__auto_statement __attribute__((cleanup(kl__txn_statement_deinit))) struct kl__txn_statement
 /* Initializes *s, and makes it x->statement. `has_steps` is true for a data-modifying WITH. */
 void kl__txn_begin_statement(struct kl__txn *x, struct kl__txn_statement *s, bool has_steps);
+/* If s is one table of a TRUNCATE of several, passes their list to x->statement, which fires the triggers of all. */
+enum kl_rc kl__txn_list_truncated(struct kl__txn *x, const struct kl__stmt *s, struct kl_err *err);
 /* Runs a part of x->statement, and records its read set. Its tables must be open in the workspace, if there is one. */
 enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, struct kl_err *err);
 /* Keeps a migration from destroying rows that it has not copied, after a write has run. At READ COMMITTED, the read set

@@ -4,6 +4,7 @@
 #include "sql/depend/depend.h"
 #include "sql/sql.h"
 #include "txn/dml/dml.h"
+#include "txn/dml/trigger_queue.h"
 #include "txn/open.h"
 
 static bool is_own(const struct kl__run *r, const struct kl_table *t) {
@@ -80,7 +81,8 @@ static enum kl_rc delete_rows(struct kl__run *r, struct kl__workspace *ws, struc
 
     struct kl__context as = r->ctx;
     as.session = &session;
-    struct kl__write write = {.ctx = &as, .bound = &truncate};
+    struct kl__trigger_queue no_triggers = {.truncation = &(struct kl__truncation){0}}; /* as in PostgreSQL */
+    struct kl__write write = {.ctx = &as, .bound = &truncate, .triggers = &no_triggers};
     enum kl_rc rc = kl__workspace_open(ws, t, user, err);
     if (rc == KL_OK) {
         rc = kl__dml_run(&write, w, kl__writer_shard(w, shard), err);

@@ -259,6 +259,7 @@ static enum kl_rc run_parts(
         statement.postpones_keys = true;
     }
     statement.postpones_keys |= s->n_pieces > 0 && x->ws != NULL;
+    KL_TRY(kl__txn_list_truncated(x, s, err));
 
     for (size_t i = first; i < first + KL_MAX(s->n_steps, (size_t)1); i++) {
         kl__run_begin_statement(r, i);

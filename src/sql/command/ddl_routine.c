@@ -518,7 +518,7 @@ static enum kl_rc take_events(struct kl_parser *p, struct kl_trigger *trigger) {
         } else if (kl_sql__take(p, "delete")) {
             event = KL_TRIGGER_DELETE;
         } else if (kl_sql__take(p, "truncate")) {
-            return kl_sql__unavailable(p->err, "a TRUNCATE trigger");
+            event = KL_TRIGGER_TRUNCATE;
         } else if (kl_sql__take(p, "update of")) {
             columns = *p;
             KL_TRY(take_columns(p, trigger));
@@ -544,8 +544,8 @@ static enum kl_rc take_events(struct kl_parser *p, struct kl_trigger *trigger) {
 /* Consumes the items that follow REFERENCING. */
 static enum kl_rc take_transition_tables(struct kl_parser *p, struct kl_trigger *trigger) {
     unsigned events = trigger->type & (KL_TRIGGER_INSERT | KL_TRIGGER_UPDATE | KL_TRIGGER_DELETE);
-    if ((events & (events - 1)) != 0 || trigger->n_columns > 0) {
-        return kl_sql__unavailable(p->err, "REFERENCING with several events or with UPDATE OF");
+    if ((events & (events - 1)) != 0 || trigger->n_columns > 0 || trigger->type & KL_TRIGGER_TRUNCATE) {
+        return kl_sql__unavailable(p->err, "REFERENCING with several events, with UPDATE OF or with TRUNCATE");
     }
     do {
         bool is_old = kl_sql__take(p, "old");
@@ -622,9 +622,12 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
         KL_TRY(take_transition_tables(p, trigger));
     }
     if (kl_sql__take(p, "for each row") || kl_sql__take(p, "for row")) {
+        if (trigger->type & KL_TRIGGER_TRUNCATE) {
+            return kl_sql__unavailable(p->err, "a TRUNCATE trigger with FOR EACH ROW");
+        }
         trigger->type |= KL_TRIGGER_ROW;
-    } else if (trigger->type & KL_TRIGGER_BEFORE) {
-        return kl_sql__unavailable(p->err, "a BEFORE trigger without FOR EACH ROW");
+    } else if (trigger->type & KL_TRIGGER_BEFORE && trigger->type != (KL_TRIGGER_BEFORE | KL_TRIGGER_TRUNCATE)) {
+        return kl_sql__unavailable(p->err, "a BEFORE trigger without FOR EACH ROW, except for TRUNCATE alone,");
     } else if (!kl_sql__take(p, "for each statement")) {
         kl_sql__take(p, "for statement");
     }

@@ -78,7 +78,8 @@ bool kl_function_mixes_tables(struct kl_cat *cat, const char *ns, const struct k
 
 bool kl_trigger_mixes_tables(
     struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger, struct kl_buf *out) {
-    static const enum kl_trigger_type events[] = {KL_TRIGGER_INSERT, KL_TRIGGER_UPDATE, KL_TRIGGER_DELETE};
+    static const enum kl_trigger_type events[] = {
+        KL_TRIGGER_INSERT, KL_TRIGGER_UPDATE, KL_TRIGGER_DELETE, KL_TRIGGER_TRUNCATE};
     struct search x;
     begin_search(&x, cat, t->ns);
     add_table(&x, t, true);

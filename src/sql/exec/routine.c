@@ -3,6 +3,7 @@
 #include "base/steps_scope.h"
 #include "sql/exec/absent_row.h"
 #include "sql/exec/exec.h"
+#include "sql/exec/routine_dynamic.h"
 #include "sql/exec/routine_frame.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/exec/trigger_session.h"
@@ -182,16 +183,16 @@ static enum kl_rc prepare(struct kl_frame *f, const struct kl_routine_result *re
         return kl_fail_state(
             err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null");
     }
-    struct kl_routine_result *copy = KL_ARENA_NEW(f->arena, struct kl_routine_result);
+    struct kl_dynamic_sql *copy = KL_ARENA_NEW(f->arena, struct kl_dynamic_sql);
     struct kl_val *values = KL_ARENA_ARRAY(f->arena, struct kl_val, result->n_columns);
     KL_TRY_ALLOC(copy != NULL && values != NULL && kl_val_dup(f->arena, result->first_row, values), err);
     for (size_t i = 1; i < result->n_columns; i++) {
         values[i] = result->first_row[i];
         values[i].flags = 0; /* an untyped literal becomes TEXT */
     }
-    *copy = *result;
-    copy->first_row = values;
-    f->prepared = copy;
+    *copy = (struct kl_dynamic_sql){.prepared = *result};
+    copy->prepared.first_row = values;
+    f->prepared = &copy->prepared;
     return KL_OK;
 }
 
@@ -271,6 +272,10 @@ static enum kl_rc step(
     const struct kl_instruction *in = f->at, *next = in->next;
     struct kl_val value = result->n_rows > 0 && result->n_columns > 0 ? result->first_row[0] : kl_val_null(KL_T_NULL),
                   test;
+    if (in->is_dynamic && ++kl_frame_dynamic_sql(f)->current < kl_frame_dynamic_sql(f)->n_statements) {
+        return KL_OK; /* only the last statement supplies the result */
+    }
+
     KL_TRY(check_values(in, result, err));
     switch (in->op) {
     case KL_DO_ASSIGN:

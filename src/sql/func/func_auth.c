@@ -200,13 +200,20 @@ bool kl_setting_is_of_application(struct kl_slice name) {
     return is_own && !kl_setting_is_tuning(name);
 }
 
+bool kl_setting_is_of_migration(struct kl_slice name) {
+    return kl_slice_ieq_str(name, "lock_timeout") || kl_slice_ieq_str(name, "client_min_messages") ||
+           kl_slice_ieq_str(name, "idle_in_transaction_session_timeout");
+}
+
 enum kl_rc kl_check_routine_parameter(struct kl_slice name, struct kl_err *err) {
-    if (kl_setting_is_path(name) || kl_setting_is_tuning(name) || kl_setting_is_of_application(name)) {
+    if (kl_setting_is_path(name) || kl_setting_is_tuning(name) || kl_setting_is_of_application(name) ||
+        kl_setting_is_of_migration(name)) {
         return KL_OK;
     }
     kl_fail(err, KL_E_UNSUPPORTED, "set_config() in a function or DO block cannot change parameter \"%.*s\"",
         KL_FMT(kl_utf8_cut(name, 100)));
-    kl_err_hint(err, "Stored code can change only search_path, planner settings and parameters such as app.step.");
+    kl_err_hint(
+        err, "Stored code can change search_path, lock_timeout, planner settings and parameters such as app.step.");
     return KL_E_UNSUPPORTED;
 }
 

@@ -70,17 +70,22 @@ static enum kl_rc write_by_kind(struct kl__dml *d) {
     }
 }
 
+/* Writes the rows, and fires or queues the statement-level triggers. */
 static enum kl_rc write_rows(struct kl__dml *d) {
-    KL_TRY(kl__triggers_begin(d));
-    /* In a data-modifying WITH, the policies must not see the changes of the other items either. */
     const struct kl_plan *p = d->cmd->bound->plan;
+    KL_TRY(kl__triggers_begin(d));
+    if (p->truncate) {
+        KL_TRY(kl__triggers_of_truncate(d, true));
+    }
+
+    /* In a data-modifying WITH, the policies must not see the changes of the other items either. */
     bool reads_before = kl_write_has_subqueries(p) || (d->cmd->unseen_seq > 0 && p->n_subqueries > 0);
     if (reads_before) {
         KL_TRY(d->cmd->with_subqueries(d, write_by_kind));
     } else {
         KL_TRY(write_by_kind(d));
     }
-    return kl__triggers_queue_statement(d);
+    return p->truncate ? kl__triggers_of_truncate(d, false) : kl__triggers_queue_statement(d);
 }
 
 /* Returns a batch for the policies of a write to read through, which the caller frees, or NULL for the shard's own. */

@@ -1,6 +1,8 @@
 /* Queues the events of AFTER triggers. See trigger_queue.h. */
 #include "txn/dml/trigger_queue.h"
+#include "sql/bind/routine/routine.h"
 #include "sql/exec/trigger_session.h"
+#include "txn/dml/trigger_limit.h"
 #include "types/array.h"
 #include "types/composite.h"
 
@@ -24,14 +26,19 @@ void kl__trigger_queue_clear(struct kl__trigger_queue *queue) {
     kl_arena_deinit(&queue->arena);
     queue->first = queue->last = queue->last_statement = NULL;
     queue->tables = NULL;
+    queue->truncation = NULL;
+}
+
+static enum kl_rc fail_cannot_fire(const struct kl__dml *d, const char *kind) {
+    return kl_fail(d->err, kl__writer_may_wait(d->writer) ? KL_E_UNSUPPORTED : KL_E_NEEDS_POOL,
+        "this statement cannot fire the %s triggers of table %s", kind, d->table->qualified.ptr);
 }
 
 enum kl_rc kl__triggers_begin(const struct kl__dml *d) {
     if (d->cmd->triggers != NULL || (d->after_insert == NULL && d->after_update == NULL && d->after_delete == NULL)) {
         return KL_OK;
     }
-    return kl_fail(d->err, kl__writer_may_wait(d->writer) ? KL_E_UNSUPPORTED : KL_E_NEEDS_POOL,
-        "this statement cannot fire the AFTER triggers of table %s", d->table->qualified.ptr);
+    return fail_cannot_fire(d, "AFTER");
 }
 
 /* Copies a row, which may be NULL, into the queue. Returns false if the queue is full. */
@@ -121,6 +128,90 @@ enum kl_rc kl__triggers_queue_statement(struct kl__dml *d) {
     KL_TRY(add_statement(d, d->after_update, KL_TRIGGER_UPDATE));
     return add_statement(d, d->after_insert, KL_TRIGGER_INSERT);
 }
+
+/* ---- TRUNCATE ---- */
+
+/* Fires the BEFORE TRUNCATE triggers of d->table, or queues its AFTER TRUNCATE triggers. */
+static enum kl_rc fire_truncate(struct kl__dml *d, bool is_before) {
+    const struct kl_table *t = d->table;
+    bool has_triggers = false;
+    for (size_t i = 0; i < t->n_triggers; i++) {
+        has_triggers |= t->triggers[i].type & KL_TRIGGER_TRUNCATE && !t->triggers[i].is_disabled;
+    }
+    if (!has_triggers) {
+        return KL_OK;
+    }
+    if (d->cmd->triggers == NULL || !kl__writer_may_wait(d->writer)) {
+        return fail_cannot_fire(d, "TRUNCATE");
+    }
+
+    struct kl_sql_budget budget = {.until = d->cmd->ctx->until};
+    struct kl_session session;
+    const struct kl_sql_ctx ctx = {
+        .cat = d->writer->cat, .session = kl_trigger_session(d->cmd->ctx->session, t, &session), .budget = &budget};
+    const struct kl_trigger_event event = {.table = t, .type = KL_TRIGGER_TRUNCATE};
+    const struct kl_bound_trigger *before, *after;
+    KL_TRY(kl_sql_bind_triggers(&ctx, &event, &d->cmd->triggers->arena, &before, &after, d->err));
+    if (!is_before) {
+        return add_statement(d, after, KL_TRIGGER_TRUNCATE);
+    }
+
+    /* Each one fires separately, because its result is ignored, and must not skip the others. */
+    for (; before != NULL; before = before->next) {
+        const struct kl_bound_trigger one = {.when = before->when, .body = before->body};
+        KL_TRY(kl__triggers_fire_before(d, &one, &(struct kl_trigger_row){0}));
+    }
+    return KL_OK;
+}
+
+static void add_table(struct kl_table **tables, size_t *n, struct kl_table *t) {
+    for (size_t i = 0; i < *n; i++) {
+        if (tables[i] == t) {
+            return;
+        }
+    }
+    tables[(*n)++] = t;
+}
+
+enum kl_rc kl__triggers_of_truncate(struct kl__dml *d, bool is_before) {
+    const struct kl__truncation alone = {&d->table->id, 1, true, true}, *listed = &alone;
+    if (d->cmd->triggers != NULL && d->cmd->triggers->truncation != NULL) {
+        listed = d->cmd->triggers->truncation;
+    }
+    if (!(is_before ? listed->is_first : listed->is_last)) {
+        return KL_OK;
+    }
+
+    /* As in PostgreSQL, the listed tables precede those of the cascade, and each one counts once. */
+    const struct kl_cat *cat = d->writer->cat;
+    kl_autofree struct kl_table **tables = kl_xcalloc(kl_cat_n_tables(cat) + listed->n_tables, sizeof(*tables));
+    size_t n = 0;
+    for (size_t i = 0; i < listed->n_tables; i++) {
+        struct kl_table *t = kl_cat_table_by_id(cat, listed->tables[i]);
+        if (t == NULL) {
+            return KL_E_STALE_PLAN;
+        }
+        add_table(tables, &n, t);
+    }
+    for (size_t i = 0; d->cmd->bound->plan->cascade && i < n; i++) {
+        for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, tables[i], &r);) {
+            if (!kl_auth_may_truncate(d->cmd->ctx->session, r.child)) {
+                return kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table \"%s\"",
+                    r.child->qualified.ptr);
+            }
+            add_table(tables, &n, r.child);
+        }
+    }
+
+    for (size_t i = 0; i < n; i++) {
+        struct kl__dml of_table = {
+            .cmd = d->cmd, .writer = d->writer, .table = tables[i], .user = d->user, .ev = d->ev, .err = d->err};
+        KL_TRY(fire_truncate(&of_table, is_before));
+    }
+    return KL_OK;
+}
+
+/* ---- transition tables ---- */
 
 /* Stores in a variable the array of all old or new rows that have the table and the type of `event`. */
 static enum kl_rc fill_table(struct kl__trigger_queue *queue, const struct kl__trigger_event *event, struct kl_frame *f,

@@ -19,7 +19,15 @@ struct kl__trigger_event {
     enum kl_trigger_type type;
 };
 
+/* A TRUNCATE of several tables, which runs as one write for each. */
+struct kl__truncation {
+    const uint32_t *tables; /* the IDs of the listed tables; only the first and the last write need them */
+    size_t n_tables;
+    bool is_first, is_last;
+};
+
 struct kl__trigger_queue {
+    const struct kl__truncation *truncation; /* NULL if a TRUNCATE has only its own table */
     struct kl_arena arena;
     struct kl__trigger_event *first, *last, *last_statement;
     struct kl__transition_table *tables; /* those that have been built, because each row's trigger needs them */
@@ -36,6 +44,9 @@ enum kl_rc kl__triggers_begin(const struct kl__dml *d);
 enum kl_rc kl__triggers_queue_row(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals);
 /* Queues the statement-level triggers of a write that has written all of its rows. */
 enum kl_rc kl__triggers_queue_statement(struct kl__dml *d);
+/* Fires the BEFORE triggers of a TRUNCATE, or queues its AFTER triggers, for all tables that it lists or cascades to.
+ * Returns KL_E_NEEDS_POOL on a writer thread if there are any. */
+enum kl_rc kl__triggers_of_truncate(struct kl__dml *d, bool is_before);
 /* Stores the queued rows in the transition tables, if any, of the trigger that the frame runs for `event`. */
 enum kl_rc kl__triggers_fill_tables(
     struct kl__trigger_queue *queue, const struct kl__trigger_event *event, struct kl_frame *f, struct kl_err *err);

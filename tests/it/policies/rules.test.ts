@@ -595,7 +595,7 @@ test('loops, nested calls and EXECUTE have the rights of a static statement', as
     'SET ROLE root': /SET in PL/,
     "SELECT set_config('role', 'root', true)": /set_config\(\) in a/,
     "EXECUTE AS USER 'root' (SELECT 1)": /syntax error/,
-    'SELECT 1; COMMIT': /exactly one statement/,
+    'SELECT 1; COMMIT': /transaction control/,
     COMMIT: /transaction control/,
   };
   for (const run of [(sql: string) => ann.ok(sql), (sql: string) => shared.write(sql), forBo]) {

@@ -77,7 +77,7 @@ test('a routine sets only harmless parameters, which no policy of a user sees', 
     CREATE SHARED TABLE tenants (name TEXT); INSERT INTO tenants VALUES ('acme');
     CREATE POLICY own ON tenants USING (name = current_setting('app.tenant', true))`);
   const wire = await Wire.connect(server, { user: 'ann' });
-  const names = 'role ROLE request.jwt.claims Request.path kalam.users statement_timeout lock_timeout TimeZone';
+  const names = 'role ROLE request.jwt.claims Request.path kalam.users statement_timeout idle_session_timeout TimeZone';
   for (const name of names.split(' ')) {
     for (const sql of [`SELECT put('${name}', '0', true)`, `SELECT put('${name}', '0', false) FROM (VALUES (1)) v`]) {
       assert.equal(await state(sql), '0A000', sql);

@@ -108,6 +108,7 @@ test('rows, command tags and SQLSTATEs match PostgreSQL over both protocols', {
     'writes.sql',
     'migration_statements.sql',
     'migration_forms.sql',
+    'migration_steps.sql',
     'domains.sql',
     'dialect.sql',
     'session_meaning.sql',
@@ -225,7 +226,7 @@ test('unsupported constructs are rejected by name, and handlers cannot hide them
     ['ASSERT true;', 'ASSERT'],
     ["EXECUTE AS USER 'ann' (SELECT 1);", 'EXECUTE AS'],
     ['EXECUTE AS ALL USERS (SELECT 1);', 'EXECUTE AS'],
-    ["EXECUTE 'SELECT 1; SELECT 2';", 'EXECUTE'],
+    ["DECLARE r RECORD; BEGIN FOR r IN EXECUTE 'SELECT 1; SELECT 2' LOOP END LOOP; END;", 'exactly one statement'],
     ['COMMIT;', 'COMMIT'],
     ['SAVEPOINT s;', 'transaction control'],
     ['DECLARE c CURSOR FOR SELECT 1; BEGIN END;', 'CURSOR'],
@@ -255,6 +256,35 @@ test('a user cannot bypass a DELETE trigger with TRUNCATE', async () => {
   for (const sql of ['TRUNCATE books.ledger', 'TRUNCATE books.accounts CASCADE']) {
     assert.deepEqual([await state(sql, user), await state(sql)], ['42501', undefined]);
   }
+});
+
+test('a TRUNCATE trigger fires for a user, in a transaction and after a restart', async () => {
+  await root.all(`CREATE USER TABLE books.journal (id INT PRIMARY KEY);
+    CREATE TRIGGER keep BEFORE TRUNCATE ON books.journal EXECUTE FUNCTION books.keep()`);
+  await server.restart();
+  root = server.root();
+  const user = await server.createUser('auditor');
+  await user.ok('INSERT INTO books.journal VALUES (1)');
+  for (const sql of ['TRUNCATE books.journal', 'BEGIN; TRUNCATE books.journal; COMMIT']) {
+    assert.equal(await state(sql, user), 'P0001', sql);
+  }
+  assert.deepEqual(await user.rows('SELECT id FROM books.journal'), [[1]]);
+});
+
+test('lock_timeout in a block or function limits its wait for a lock', async () => {
+  await root.all(`CREATE SHARED TABLE contested (id INT PRIMARY KEY, n INT); INSERT INTO contested VALUES (1, 0);
+    CREATE FUNCTION impatient() RETURNS int LANGUAGE plpgsql AS $$
+    BEGIN SET LOCAL lock_timeout = 20; UPDATE contested SET n = 2 WHERE id = 1; RETURN 1; END $$`);
+  const [holder, waiter] = [await connect(), await connect()];
+  await holder.rows('BEGIN; UPDATE contested SET n = 1 WHERE id = 1');
+  for (const sql of [
+    'DO $$ BEGIN SET LOCAL lock_timeout = 20; ALTER TABLE contested ADD COLUMN m INT; END $$',
+    'DO $$ BEGIN SET LOCAL lock_timeout = 20; UPDATE contested SET n = 2 WHERE id = 1; END $$',
+    'SELECT impatient() + 1',
+  ]) {
+    assert.deepEqual([(await outcome(waiter, sql)).sqlstate, await state(sql)], ['55P03', '55P03'], sql);
+  }
+  await holder.rows('ROLLBACK');
 });
 
 test('the compilation of a routine is bounded', async () => {

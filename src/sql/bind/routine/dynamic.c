@@ -1,6 +1,7 @@
 /* Restricts the statements of routines, and completes their SQL at run time. See dynamic.h. */
 #include "sql/bind/routine/dynamic.h"
 #include "sql/bind/routine/compiler.h"
+#include "sql/exec/routine_dynamic.h"
 #include "sql/func/routine_settings.h"
 #include "sql/lex/lex.h"
 #include "sql/settings/settings.h"
@@ -102,17 +103,32 @@ static enum kl_rc prepare_path(struct kl_compiler *c, struct kl_instruction *in,
     return in->sql != NULL ? KL_OK : kl_fail_memory(c->err);
 }
 
-static bool is_local_constant(const PgQuery__VariableSetStmt *s) {
-    return s->is_local && s->n_args == 1 && s->args[0]->node_case == PG_QUERY__NODE__NODE_A_CONST;
+static bool is_constant(const PgQuery__VariableSetStmt *s) {
+    return s->n_args == 1 && s->args[0]->node_case == PG_QUERY__NODE__NODE_A_CONST;
+}
+
+/* Returns the value of SET as a string, or NULL if the arena is full. */
+static const char *constant_text(struct kl_arena *arena, const PgQuery__Node *constant) {
+    const PgQuery__AConst *value = constant->a_const;
+    if (value->val_case == PG_QUERY__A__CONST__VAL_IVAL) {
+        return kl_arena_printf(arena, "%d", value->ival->ival);
+    }
+    bool is_number = value->val_case == PG_QUERY__A__CONST__VAL_FVAL;
+    const struct kl_slice text = kl_pg__slice(is_number ? value->fval->fval : kl_pg__text_const(constant));
+    return kl_arena_printf(arena, "%.*s", KL_FMT(text));
 }
 
 /* Replaces SET with a call of set_config(). Rejects a setting that would affect the running statement. */
 static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__VariableSetStmt *s) {
     const struct kl_slice name = kl_pg__slice(s->name);
-    bool is_own = kl_setting_is_of_application(name);
+    bool is_own = kl_setting_is_of_application(name), is_of_migration = kl_setting_is_of_migration(name);
     bool is_path = kl_setting_is_path(name) && s->kind != PG_QUERY__VARIABLE_SET_KIND__VAR_SET_CURRENT;
-    if (!is_path && !(is_local_constant(s) && (is_own || kl_setting_is_allowed_in_routine(name)))) {
-        return kl_sql__unavailable(c->err, "SET in PL/pgSQL, except of search_path, and SET LOCAL of "
+    bool resets =
+        s->kind == PG_QUERY__VARIABLE_SET_KIND__VAR_SET_DEFAULT || s->kind == PG_QUERY__VARIABLE_SET_KIND__VAR_RESET;
+    bool is_supported = is_path || (is_of_migration && (resets || is_constant(s))) ||
+                        (s->is_local && is_constant(s) && (is_own || kl_setting_is_allowed_in_routine(name)));
+    if (!is_supported) {
+        return kl_sql__unavailable(c->err, "SET in PL/pgSQL, except of search_path or lock_timeout, and SET LOCAL of "
                                            "statement_timeout, a planner setting or an application's parameter,");
     }
     if (c->routine->is_stable) {
@@ -127,23 +143,21 @@ static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, 
         return prepare_path(c, in, s);
     }
 
-    const PgQuery__AConst *value = s->args[0]->a_const;
-    if (value->val_case == PG_QUERY__A__CONST__VAL_IVAL) {
-        in->text = kl_arena_printf(c->arena, "%d", value->ival->ival);
-    } else {
-        bool is_number = value->val_case == PG_QUERY__A__CONST__VAL_FVAL;
-        const struct kl_slice text = kl_pg__slice(is_number ? value->fval->fval : kl_pg__text_const(s->args[0]));
-        in->text = kl_arena_printf(c->arena, "%.*s", KL_FMT(text));
-    }
-    KL_TRY_ALLOC(in->text != NULL, c->err);
-    in->sets_timeout = !is_own && !kl_setting_is_tuning(kl_pg__slice(s->name));
+    bool is_restricted = is_own || is_of_migration;
+    in->sets_timeout = !is_restricted && !kl_setting_is_tuning(name);
 
     kl_auto_buf sql = {0};
-    kl_buf_puts(&sql, is_own ? "SELECT " KL_ROUTINE_SET_CONFIG "(" : "SELECT set_config(");
-    kl_text_to_sql(kl_pg__slice(s->name), &sql);
+    kl_buf_puts(&sql, is_restricted ? "SELECT " KL_ROUTINE_SET_CONFIG "(" : "SELECT set_config(");
+    kl_text_to_sql(name, &sql);
     kl_buf_putc(&sql, ',');
-    kl_text_to_sql(kl_slice_str(in->text), &sql);
-    kl_buf_puts(&sql, ",true)");
+    if (resets) {
+        kl_buf_puts(&sql, "NULL");
+    } else {
+        in->text = constant_text(c->arena, s->args[0]);
+        KL_TRY_ALLOC(in->text != NULL, c->err);
+        kl_text_to_sql(kl_slice_str(in->text), &sql);
+    }
+    kl_buf_puts(&sql, s->is_local ? ",true)" : ",false)");
 
     in->sql = sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;
     in->discards_rows = true;
@@ -227,23 +241,35 @@ static bool drops_user(struct kl_slice sql) {
            !kl_slice_ieq_str(words[2].text, "table");
 }
 
-/* Checks the string of EXECUTE, and returns the statement to run. */
+/* Splits the string of EXECUTE into its statements. */
+static enum kl_rc split_string(struct kl_frame *f, struct kl_dynamic_sql *sql, struct kl_err *err) {
+    enum kl_rc rc =
+        kl_sql_split(kl_val_slice(f->prepared->first_row), f->arena, &sql->statements, &sql->n_statements, err);
+    if (rc == KL_E_EMPTY_SQL && f->at->discards_rows) {
+        kl_err_clear(err);
+        return kl_sql_split(KL_S("SELECT 1 WHERE false"), f->arena, &sql->statements, &sql->n_statements, err);
+    }
+    if (rc == KL_E_EMPTY_SQL || (rc == KL_OK && sql->n_statements > 1 && kl_instruction_keeps_rows(f->at))) {
+        return kl_sql__unavailable(err, "reading the rows of a string that does not have exactly one statement");
+    }
+    return rc == KL_E_BATCH_PARSE ? kl_fail(err, KL_E_INVALID_SQL, "unterminated quote or comment in EXECUTE") : rc;
+}
+
+/* Checks the current statement in the string of EXECUTE, and returns the statement to run. */
 static enum kl_rc check_string(struct kl_frame *f, struct kl_slice *ret, struct kl_err *err) {
     struct kl_routine routine = *f->routine;
     struct kl_compiler c = {.arena = f->arena, .err = err, .routine = &routine, .is_trigger = routine.is_trigger};
-    struct kl_slice text = kl_val_slice(f->prepared->first_row);
-    struct kl_stmt_text *texts;
-    size_t n = 0;
-    enum kl_rc rc = kl_sql_split(text, f->arena, &texts, &n, err);
-    if (rc == KL_E_EMPTY_SQL || (rc == KL_OK && n != 1)) {
-        return kl_sql__unavailable(err, "EXECUTE of a string that does not have exactly one statement");
+    struct kl_dynamic_sql *sql = kl_frame_dynamic_sql(f);
+    if (sql->statements == NULL) {
+        KL_TRY(split_string(f, sql, err));
     }
-    KL_TRY(rc == KL_E_BATCH_PARSE ? kl_fail(err, KL_E_INVALID_SQL, "unterminated quote or comment in EXECUTE") : rc);
+    const struct kl_slice text = kl_arena_dup(f->arena, sql->statements[sql->current].text); /* adds a terminator */
+    KL_TRY_ALLOC(text.ptr != NULL, err);
 
     struct kl_instruction in = {.op = f->at->op, .sql = text.ptr};
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(drops_user(text) ? "DROP USER any_name" : text.ptr, false, &tree, err));
-    rc = kl_compiler__check_statement(&c, &in, tree);
+    enum kl_rc rc = kl_compiler__check_statement(&c, &in, tree);
     pg_query__parse_result__free_unpacked(tree, NULL);
     KL_TRY(rc);
 
@@ -251,7 +277,7 @@ static enum kl_rc check_string(struct kl_frame *f, struct kl_slice *ret, struct 
     if (highest > (in.sets_found ? kl_routine_parameters(f).n : 0)) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_UNDEFINED_PARAMETER, "there is no parameter $%zu", highest);
     }
-    *ret = in.sql != text.ptr ? kl_slice_str(in.sql) : texts[0].text;
+    *ret = kl_slice_str(in.sql);
     return KL_OK;
 }
 

@@ -153,8 +153,10 @@ static enum kl_rc compile_moddatetime(struct kl_compiler *c, const struct kl_tri
 }
 
 enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *trigger, const struct kl_function *f) {
-    static const char *const operations[] = {
-        [KL_TRIGGER_INSERT] = "INSERT", [KL_TRIGGER_DELETE] = "DELETE", [KL_TRIGGER_UPDATE] = "UPDATE"};
+    static const char *const operations[] = {[KL_TRIGGER_INSERT] = "INSERT",
+        [KL_TRIGGER_DELETE] = "DELETE",
+        [KL_TRIGGER_UPDATE] = "UPDATE",
+        [KL_TRIGGER_TRUNCATE] = "TRUNCATE"};
     const char *const variables[][2] = {{"tg_op", operations[c->event]}, {"tg_name", trigger->name},
         {"tg_when", trigger->type & KL_TRIGGER_BEFORE ? "BEFORE" : "AFTER"},
         {"tg_level", trigger->type & KL_TRIGGER_ROW ? "ROW" : "STATEMENT"}, {"tg_table_name", c->table->name},
