@@ -2,8 +2,10 @@
  * content, and rewrites the statement into plain SQL for the rest of the server. See file_column/file_column.h for the
  * life cycle of a file. */
 #include "auth/privilege.h"
+#include "base/fault.h"
 #include "modules/files/internal.h"
 #include "sql/sql.h"
+#include "storage/files/garbage.h"
 #include "storage/quota/file_records.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
@@ -400,14 +402,13 @@ static enum kl_rc check_record(struct kl_engine *e, const struct kl_upload *x, i
 }
 
 /* Moves a received file into the storage and creates its replicas. The caller has protected the path from garbage
- * collection. Erasure ignores that protection, so if the user was erased in the meantime, the file is deleted again
- * here. */
+ * collection. */
 static enum kl_rc put_content(struct kl_engine *e, const struct kl_upload *x, const struct kl_file_column_record *f,
     const char *from, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = x->cancelled};
     struct kl__open_storage *o;
-    struct kl_err cause;
     KL_TRY(check_record(e, x, f->id, err));
+    (void)kl_fault("file.put"); /* tests hold the upload here */
     KL_TRY(kl__archive_open(e, f->storage_id.ptr, &o, err));
 
     enum kl_rc rc = kl_object_store_move_file(kl__archive_blob(o), f->path.ptr, from, &until, err);
@@ -415,15 +416,33 @@ static enum kl_rc put_content(struct kl_engine *e, const struct kl_upload *x, co
     if (rc == KL_OK) {
         rc = kl__replicate_file(e, o, f->path.ptr, x->cancelled, err);
     }
-
-    if (rc == KL_OK && x->user.len > 0 && kl__is_erased_since(e, x->user, x->begun_ns)) {
-        if (kl_object_store_delete(kl__archive_blob(o), f->path.ptr, NULL, &cause) != KL_OK) {
-            kl_log_warn("files", "could not remove file \"%s\" of a dropped user: %s", f->path.ptr, cause.msg);
-        }
-        rc = kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->user));
-    }
     kl__archive_close(e, o);
     return rc;
+}
+
+struct discard {
+    struct kl__awaited awaited;
+    const struct kl_upload *upload;
+};
+
+static enum kl_rc apply_discard(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct kl_upload *x = KL_CONTAINER_OF(c, struct discard, awaited.cmd)->upload;
+    for (size_t i = 0; i < x->n_files; i++) {
+        if (!x->is_duplicate[i]) {
+            kl__garbage_put(w, s, x->files[i].storage_id.ptr, x->files[i].path.ptr);
+        }
+    }
+    return KL_OK;
+}
+
+/* Schedules the files of an erased user's upload for deletion, and fails. The erasure may have removed their records
+ * before they reached the storage. */
+static enum kl_rc discard_files(struct kl_engine *e, const struct kl_upload *x, struct kl_err *err) {
+    struct discard d = {.upload = x};
+    kl__awaited_init(&d.awaited, e, x->scope.shard, apply_discard);
+    KL_TRY(kl__awaited_end(&d.awaited, kl__cmd_post(&d.awaited.cmd), err));
+    kl__timer_run_now(e, kl__files_collect_garbage);
+    return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->user));
 }
 
 void kl_engine_upload_post(struct kl_engine *e, struct kl_fair_task *t, struct kl_slice user) {
@@ -441,6 +460,9 @@ enum kl_rc kl_engine_upload_store(struct kl_engine *e, struct kl_upload *x, stru
             rc = put_content(e, x, f, kl_staged_path(x->parts[i].content), err);
             kl__archive_release(e, f->storage_id.ptr, f->path.ptr);
         }
+    }
+    if (x->user.len > 0 && kl__is_erased_since(e, x->user, x->begun_ns)) {
+        rc = discard_files(e, x, err);
     }
     kl_pool_wait_end();
     return rc;

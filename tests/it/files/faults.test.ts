@@ -4,11 +4,22 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { checkData } from '../lib/cold.js';
+import { untilErased } from '../lib/erasure.js';
 import { hold, replaceableFaults } from '../lib/faults.js';
-import { download, filesBelow, uploadFails, storedName, upload, uploadOk, type Reference } from '../lib/files.js';
+import {
+  download,
+  filesBelow,
+  filesWith,
+  uploadFails,
+  storedName,
+  upload,
+  uploadOk,
+  type Reference,
+} from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { describe, longIf, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 
@@ -121,4 +132,23 @@ describe('files with fault injection', { concurrency: 2 }, () => {
     await assertConsistent(server, new Set([1]));
     await server.stop();
   });
+});
+
+test("an upload that reaches the storage late in its user's erasure leaves no file", async () => {
+  await using server = await Server.start({ env: replaceableFaults });
+  await setUp(server.root());
+  const ann = await server.createUser('ann');
+  const held = await hold([server], 'file.put');
+  const failure = assert.rejects(uploadOk(ann, insert, { a: 'a secret' }, [1]));
+  await held.reached();
+  await server.root().ok('DROP USER ann IMMEDIATELY');
+  await eventually(async () =>
+    assert.match(String(await server.root().rows('SELECT message FROM system.jobs')), /Scrubbing/),
+  );
+  await held.release();
+  await failure;
+  await untilErased(server.root(), 'ann');
+  await settle(server);
+  const stored = () => filesWith(join(server.dataDir, 'storage'), (content) => content.includes('a secret'));
+  await eventually(() => assert.deepEqual(stored(), []));
 });
