@@ -13,7 +13,6 @@
 #include "request/connector_hook.h"
 #include "request/do_block.h"
 #include "request/function_call.h"
-#include "request/migration/empty_partition.h"
 #include "request/migration/migration.h"
 #include "request/read/join.h"
 #include "request/run.h"
@@ -23,6 +22,7 @@
 #include "sql/command/routine_syntax.h"
 #include "sql/lex/lex.h"
 #include "sql/plan/plan_cache.h"
+#include "sql/settings/migration.h"
 #include "sql/settings/settings.h"
 #include "storage/writer/closed_tables.h"
 #include "storage/writer/pool.h"
@@ -301,6 +301,12 @@ static bool is_definition(struct kl_slice sql) {
     return kl_slice_ieq_str(first.text, "create") || kl_slice_ieq_str(first.text, "alter");
 }
 
+/* Records a service account's DDL in its session, for migration/empty_partition.h. */
+static enum kl_rc note_ddl(const struct kl__stmt *s, struct kl_err *err) {
+    const bool is_ddl = kl_statement_has(s->bound.plan->kind, KL_STATEMENT_TXN_DDL);
+    return is_ddl && s->session.actor_role == KL_ROLE_SERVICE ? kl_session_mark_ddl(&s->session, err) : KL_OK;
+}
+
 /* Checks the restrictions on a plan that depend on the request. `policy_table` is the result of find_policy_table. */
 static enum kl_rc check_plan(
     struct kl__run *r, struct kl__stmt *s, enum kl_users_mode users, const struct kl_table *policy_table) {
@@ -314,7 +320,7 @@ static enum kl_rc check_plan(
         shift_position(r, s);
         return rc;
     }
-    KL_TRY(kl__empty_partition_note_ddl(s, r->err));
+    KL_TRY(note_ddl(s, r->err));
     KL_TRY(check_dump(r, s));
     KL_TRY(check_closed(r, s->bound.plan, r->err));
     if (policy_table == NULL) {
@@ -497,7 +503,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
     r->request->under_policy |= policy_table != NULL;
     KL_TRY(kl__guard_server_tables(&ctx, s->bound.plan, false, err));
     KL_TRY(kl__migration_check_nested(r, s, err));
-    KL_TRY(kl__empty_partition_note_ddl(s, err));
+    KL_TRY(note_ddl(s, err));
     KL_TRY(check_closed(r, s->bound.plan, err));
     if (policy_table != NULL) {
         KL_TRY(check_row_security(ctx.session, s->bound.plan, policy_table, arena, err));

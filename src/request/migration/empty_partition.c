@@ -10,11 +10,6 @@
 #include "storage/scan/scan.h"
 #include "txn/txn.h"
 
-enum kl_rc kl__empty_partition_note_ddl(const struct kl__stmt *s, struct kl_err *err) {
-    const bool is_ddl = kl_statement_has(s->bound.plan->kind, KL_STATEMENT_TXN_DDL);
-    return is_ddl && s->session.actor_role == KL_ROLE_SERVICE ? kl_session_mark_ddl(&s->session, err) : KL_OK;
-}
-
 static bool is_partitioned(const struct kl_table *t) {
     return t->type == KL_TABLE_USER && kl_table_has_owners(t) && t->per_user == nullptr;
 }

@@ -7,8 +7,6 @@
 
 struct kl__workspace;
 
-/* Sets kalam.after_ddl in the session of a service account if the bound statement is DDL. Any thread. */
-enum kl_rc kl__empty_partition_note_ddl(const struct kl__stmt *s, struct kl_err *err);
 /* Returns true if `p`, which the current statement runs, needs kl__empty_partition_check. */
 bool kl__empty_partition_concerns(const struct kl__run *r, const struct kl_plan *p);
 /* Fails if `p` exports, updates or deletes the rows of USER tables in which only other users have rows. `ws` is the

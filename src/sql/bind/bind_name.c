@@ -270,8 +270,8 @@ static enum kl_rc cover_all_users(const struct kl_sql_ctx *ctx, struct kl_table 
 }
 
 /* Fails if a view without security_invoker reads a table whose policies filter a user's rows. PostgreSQL would use the
- * owner's rights, so the result would silently differ. As there, only the innermost view counts. A USER table is exempt,
- * because a view can only read the caller's partition. */
+ * owner's rights, so the result would silently differ. As there, only the innermost view counts. A USER table is
+ * exempt, because a view can only read the caller's partition. */
 static enum kl_rc check_invoker(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err) {
     const struct kl_table *view = ctx->view;
     if (view == NULL || !view->options.lacks_invoker || t->type == KL_TABLE_USER ||
