@@ -16,7 +16,8 @@
  *          the table section RETAIN with its due work and start record, the job retention_count, the cause
  *          retention, the publisher of a message, keys of over 1,024 bytes, the table section IGNORES_HISTORY, the
  *          other tables of a change record, the guest key and the adopted databases in a manifest, the token keys of a
- *          guest, and the mark of a stopped scheduled job */
+ *          guest, the mark of a stopped scheduled job, refusals in idempotency records and peer requests, segments with
+ *          the PLAIN encoding, TRUNCATE triggers, and NUMERIC columns with a modifier */
 #include "base/format.h"
 
 #include <stdatomic.h>
