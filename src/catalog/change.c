@@ -110,11 +110,11 @@ enum kl_rc kl_cat_set_namespace_options(
 }
 
 enum kl_rc kl_catalog__drop_table(struct kl_catalog *c, struct kl_table *t, struct kl_err *err) {
+    KL_TRY(kl_catalog__retire_sources(c, t, err));
     struct kl_catalog__key key;
     kl_catalog__key_table(&key, t->id);
     kl_batch_del(c->batch, KL_CF_META, kl_catalog__key_view(&key));
     kl_table_ref(t);
-    kl_catalog__retire_sources(c, t);
     kl_catalog__cat_del_table(kl_catalog__draft(c), t);
     enum kl_rc rc = kl_catalog__relink(c, t, err);
     kl_table_unref(t);

@@ -4,6 +4,7 @@
  * Threads: any thread may encode and decode. Changes run on the metadata shard's writer. */
 #include "catalog/internal.h"
 #include "catalog/topic_copy.h"
+#include "catalog/topics/audience.h"
 
 void kl_namespace_encode(const struct kl_namespace *ns, struct kl_buf *out) { kl_catalog__ns_encode(out, ns); }
 
@@ -179,7 +180,7 @@ static const struct kl_table *find_qualified(const struct kl_cat *cat, struct kl
 }
 
 /* Stores a restored topic under t->id. Resolves its source tables by the names in `names`, and omits those that do
- * not exist. */
+ * not exist. Their restrictions are unknown, so their messages require an administrator. */
 static enum kl_rc restore_topic(struct kl_catalog *c, struct kl_topic *t, struct kl_reader *names, struct kl_err *err) {
     struct kl_slice ns = kl_slice_str(t->ns), name = kl_slice_str(t->name);
     struct kl_topic_source sources[KL_TOPIC_SOURCES_MAX];
@@ -195,10 +196,13 @@ static enum kl_rc restore_topic(struct kl_catalog *c, struct kl_topic *t, struct
         return KL_E_EXISTS;
     }
     for (size_t i = 0; i < t->n_sources; i++) {
-        const struct kl_table *table = find_qualified(kl_catalog__base(c), kl_read_lstr(names));
+        const struct kl_slice source = kl_read_lstr(names); /* empty if the table was dropped before the backup */
+        const struct kl_table *table = find_qualified(kl_catalog__base(c), source);
         if (table != NULL) {
             sources[spec.n_sources] = t->sources[i];
             sources[spec.n_sources++].table_id = table->id;
+        } else if (source.len > 0) {
+            kl_catalog__add_legacy(&spec.legacy, &t->sources[i], KL_AUDIENCE_ADMINS);
         }
     }
     spec.sources = sources;

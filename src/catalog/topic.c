@@ -168,7 +168,8 @@ enum kl_rc kl_cat_drop_source(struct kl_catalog *c, struct kl_topic *t, uint32_t
         if (s->table_id != table_id || s->op != op) {
             sources[n++] = *s;
         } else {
-            kl_catalog__add_legacy(kl_catalog__base(c), &spec.legacy, s);
+            const struct kl_cat *cat = kl_catalog__base(c);
+            kl_catalog__add_legacy(&spec.legacy, s, kl_table_audience(cat, kl_cat_table_by_id(cat, table_id)));
         }
     }
     if (n == t->n_sources) {

@@ -10,6 +10,7 @@
  * Messages and schemas are stored in the log column family. A schema has the key topic id | 0xffff | table id u32 |
  * version u32. A shard partition has its own schemas, under topic id | partition | 0xff | table id | version. */
 #include "topic_log/internal.h"
+#include "topic_log/schemas.h"
 
 #include <stdlib.h>
 
@@ -359,6 +360,16 @@ void kl_topic__schema_key(struct kl_topic__key *k, uint32_t topic, struct kl_top
     kl_buf_be32(&b, id.table);
     kl_buf_be32(&b, id.version);
     k->len = b.len;
+}
+
+enum kl_rc kl_topic_has_schema(struct kl_kv *store, uint32_t topic, uint32_t table, bool *ret, struct kl_err *err) {
+    struct kl_topic__key key;
+    kl_topic__schema_key(&key, topic, (struct kl_topic__schema_id){.table = table});
+    const struct kl_slice all_versions = kl_slice(key.data, key.len - sizeof(uint32_t));
+    struct kl_iter *it = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_LOG, .prefix = all_versions});
+    kl_iter_seek_first(it);
+    *ret = kl_iter_valid(it);
+    return kl_iter_end(it, KL_OK, err);
 }
 
 enum kl_rc kl_topic__schema(struct kl_topic_log *ts, struct kl_topic__state *s, struct kl_topic__schema_id id,

@@ -3,6 +3,7 @@
 #include "catalog/topics/audience.h"
 #include "modules/topics/connectors.h"
 #include "sql/bind/policy/settings.h"
+#include "topic_log/schemas.h"
 
 #include <stdlib.h>
 
@@ -134,6 +135,48 @@ enum kl_rc kl__topic_check_sources(
     return rc;
 }
 
+/* ---- recording the audience of a dropped table ---- */
+
+static bool needs_force_choice(const struct kl_cat *cat, const struct kl_table *t) {
+    return may_need_force_choice(t) && kl_sql_need_force_choice(cat, &service_role, t, NULL) != KL_OK;
+}
+
+struct retirement {
+    struct kl_catalog *catalog;
+    const struct kl_cat *before;
+    uint32_t table_id;
+    enum kl_audience audience;
+};
+
+/* Restricts the dead letters of a connector that writes the dropped table. */
+static enum kl_rc retire_target(void *ctx, const struct kl_connector *c, struct kl_err *err) {
+    const struct retirement *r = ctx;
+    const struct kl_table *target = kl_connector_target_table(c, r->before);
+    if (target != NULL && target->id == r->table_id) {
+        kl_cat_restrict_dead_letters(r->catalog, kl_connector_dead_letter(c, r->before), r->audience);
+    }
+    return KL_OK;
+}
+
+/* Covers the topics from which the table was removed as a source, because its restrictions may have grown since. */
+static enum kl_rc retire_table(struct kl_catalog *c, struct kl_kv *store, const struct kl_cat *before,
+    uint32_t table_id, enum kl_audience audience, struct kl_err *err) {
+    for (size_t i = 0; i < kl_cat_n_topics(kl_catalog_draft(c)); i++) {
+        const struct kl_topic *t = kl_cat_topic_at(kl_catalog_draft(c), i);
+        bool was_source;
+        KL_TRY(kl_topic_has_schema(store, t->id, table_id, &was_source, err));
+        if (was_source) {
+            kl_cat_restrict_rows(c, t, audience);
+        }
+    }
+    return kl_connectors_each(store, NULL, retire_target, &(struct retirement){c, before, table_id, audience}, err);
+}
+
+void kl__audience_install(void) {
+    static const struct kl_audience_hooks hooks = {needs_force_choice, retire_table};
+    kl_audience_set_hooks(&hooks);
+}
+
 /* ---- removed sources ---- */
 
 /* Sets a->letters to the audience of the topic's dead letters, which includes the legacy of all upstream topics. */
@@ -163,16 +206,19 @@ static bool is_dead_letter(const struct kl_message *m) {
            kl_slice_starts_with(m->payload, KL_S("{\"connector\":"));
 }
 
-/* Returns the audience of a row whose table is not in the catalog. A restore gives new ids to the tables of messages,
- * so a current source with the same name has already been checked in its place. */
+/* Returns the audience of a row whose table id is not in the catalog. A restore gives new ids to the tables of messages,
+ * so the table may still exist, with its name and creation time. If it is a source, it has already been checked. */
 static enum kl_audience orphan_audience(const struct kl__audience *a, const struct kl_table *written) {
-    const struct kl_table *successor = kl_cat_table(a->cat, kl_slice_str(written->ns), kl_slice_str(written->name));
-    for (size_t i = 0; successor != NULL && i < a->topic->n_sources; i++) {
-        if (a->topic->sources[i].table_id == successor->id) {
+    const struct kl_table *restored = kl_cat_table(a->cat, kl_slice_str(written->ns), kl_slice_str(written->name));
+    restored = restored != NULL && restored->created_us == written->created_us ? restored : NULL;
+    for (size_t i = 0; restored != NULL && i < a->topic->n_sources; i++) {
+        if (a->topic->sources[i].table_id == restored->id) {
             return a->topic->legacy.rows;
         }
     }
-    return KL_MAX(a->topic->legacy.rows, kl_table_audience(a->cat, written));
+    const enum kl_audience then = kl_table_audience(a->cat, written), now = kl_table_audience(a->cat, restored);
+    const enum kl_audience of_table = KL_MAX(then, now);
+    return KL_MAX(a->topic->legacy.rows, of_table);
 }
 
 enum kl_rc kl__audience_check(

@@ -5,6 +5,9 @@
 
 #include "modules/topics/topics.h"
 
+/* Installs the hooks of catalog/topics/audience.h. Call it at startup; it is idempotent. */
+void kl__audience_install(void);
+
 /* Rejects a consumer to whom the policies of a source table apply. */
 enum kl_rc kl__topic_check_sources(
     struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err);

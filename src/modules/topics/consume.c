@@ -166,6 +166,7 @@ static enum kl_rc history_start(void *engine, int64_t *ret, struct kl_err *err) 
 }
 
 void kl__topics_open(struct kl_engine *e) {
+    kl__audience_install();
     e->topics = kl_topic_log_open(e->options.store,
         &(struct kl_topic_commits){e, commit_ops, delete_range, e->options.follows ? relay_leases : NULL});
     kl_topic_log_set_catalog(e->topics, kl_engine_catalog(e));

@@ -1,9 +1,11 @@
 // Tests which accounts receive the messages of a topic, and that DDL does not reveal retained ones to more accounts.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
+import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
-import { Server } from '../lib/server.js';
+import { makeTempDir, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
+import { Receiver } from '../lib/webhooks.js';
 
 let server: Server;
 let root: Client, free: Client, acme: Client;
@@ -110,3 +112,79 @@ for (const [ns, payload, privilege] of [
     assert.deepEqual(await read(root, topic), ['secret']);
   });
 }
+
+for (const [name, payload, removal] of [
+  ['table', 'full', 'DROP TABLE by_table.t'],
+  ['namespace', 'key', 'DROP NAMESPACE by_namespace CASCADE'],
+  ['source', 'key', 'ALTER TOPIC app.by_source DROP SOURCE by_source.t'],
+  ['name', 'full', 'DROP TABLE by_name.t; CREATE SHARED TABLE by_name.t (id TEXT PRIMARY KEY)'],
+]) {
+  test(`an unforced policy on a custom setting still closes the messages after ${removal}`, async () => {
+    const [ns, topic] = [`by_${name}`, `app.by_${name}`];
+    const consume = `CONSUME FROM ${topic} GROUP 'g'`;
+    const addSource = `ALTER TOPIC ${topic} ADD SOURCE ${ns}.t ON INSERT WITH (payload = '${payload}')`;
+    await root.all(`CREATE NAMESPACE ${ns}; CREATE SHARED TABLE ${ns}.t (id TEXT PRIMARY KEY);
+      CREATE TOPIC ${topic}_dead; CREATE TOPIC ${topic} WITH (max_deliveries = 1, dead_letter = '${topic}_dead');
+      ${addSource}; INSERT INTO ${ns}.t VALUES ('secret'); ${consume}; NACK ${topic} GROUP 'g' OFFSET 0; ${consume}`);
+    await root.ok(`CREATE FUNCTION ${ns}.tenant() RETURNS TEXT LANGUAGE sql STABLE
+      AS $$ SELECT current_setting('app.tenant', true) $$`);
+    await root.ok(`CREATE POLICY tenants ON ${ns}.t USING (id = ${ns}.tenant())`);
+    await free.fail(consumeAll(topic), 'PERMISSION_DENIED', /custom setting/);
+
+    await root.all(removal);
+    if (name === 'name') {
+      await root.ok(addSource);
+    }
+    for (const closed of [topic, `${topic}_dead`]) {
+      await assertDenied(free, closed);
+      assert.deepEqual(await read(root, closed), ['secret']);
+    }
+  });
+}
+
+test('a restriction that a table gains after DROP SOURCE outlasts the table', async () => {
+  await create('app.e');
+  await root.all('ALTER TOPIC app.e DROP SOURCE app.e; ALTER TABLE app.e FORCE ROW LEVEL SECURITY');
+  await root.all('BEGIN; DROP TABLE app.e; COMMIT');
+  await assertDenied(free, 'app.e');
+});
+
+test('the messages of a dropped table with ordinary policies stay open to a trusted account', async () => {
+  await create('app.f');
+  await root.ok('DROP TABLE app.f');
+  assert.deepEqual([await read(free, 'app.f'), await read(free, 'app.f_dead')], [['secret'], ['secret']]);
+});
+
+test("the dead letters of an incoming connector keep its dropped table's restriction", async (t) => {
+  const unused = new URL((await Receiver.start(t)).url).host; // a paused connector does not connect
+  await root.all(`CREATE SHARED TABLE app.g (id TEXT PRIMARY KEY); CREATE TOPIC app.g_dead;
+    CREATE POLICY closed ON app.g USING (FALSE); ALTER TABLE app.g FORCE ROW LEVEL SECURITY`);
+  await root.ok(`CREATE CONNECTOR app.g_in FROM KAFKA '${unused}' TO TABLE app.g
+    WITH (topic = 't', paused = true, dead_letter = 'app.g_dead')`);
+  await root.ok(`PUBLISH TO app.g_dead VALUE '{"connector":"app.g_in"}'`);
+  await root.ok('DROP TABLE app.g');
+  await assertDenied(free, 'app.g_dead');
+});
+
+test('a topic that is restored without its table is closed, unlike one that is restored with it', async () => {
+  const backup = `${makeTempDir()}/backup`;
+  const run = async (sql: string) =>
+    assert.equal((await awaitJob(root, jobOf(await root.message(sql))!)).status, 'completed');
+  await root.all('CREATE NAMESPACE queues; CREATE NAMESPACE data');
+  for (const [topic, table, payload] of [
+    ['rows', 'data.rows', 'full'],
+    ['keys', 'data.keys', 'key'],
+    ['whole', 'queues.whole', 'full'],
+  ]) {
+    await root.all(`CREATE SHARED TABLE ${table} (id TEXT PRIMARY KEY); CREATE TOPIC queues.${topic};
+      ALTER TOPIC queues.${topic} ADD SOURCE ${table} ON INSERT WITH (payload = '${payload}')`);
+    await root.ok(`INSERT INTO ${table} VALUES ('secret')`);
+  }
+  await root.ok('REVOKE USAGE ON SCHEMA data FROM service_role');
+  await run(`BACKUP DATABASE queues TO '${backup}'`);
+  await root.all('DROP NAMESPACE queues CASCADE; DROP NAMESPACE data CASCADE');
+  await run(`RESTORE DATABASE queues FROM '${backup}'`);
+  await assertDenied(free, 'queues.rows');
+  await assertDenied(free, 'queues.keys');
+  assert.deepEqual(await read(free, 'queues.whole'), ['secret']);
+});
