@@ -7,6 +7,7 @@
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 #include "topic_log/shards.h"
+#include "topic_log/unread.h"
 
 #define TABLE_PARTITIONS 8
 #define NAME_BYTES_MAX (KL_GROUP_NAME_MAX - strlen(KL_CONNECTOR_GROUP_PREFIX))
@@ -33,6 +34,21 @@ static enum kl_rc change_group(
         KL_TRY(kl_publisher_add(w->publisher, &op, err));
     }
     return KL_OK;
+}
+
+/* Creates the group of a new outgoing connector. By default, the first group of a topic receives the waiting messages.
+ * That decision is stored as the option `start`, from which the other Raft groups create their part of the group. */
+static enum kl_rc create_group(struct kl_connector *c, struct kl_topic *topic, struct kl_err *err) {
+    bool has_had_group = true;
+    if (!c->owns_topic && kl_connector_option(c, "start", NULL) == NULL) {
+        KL_TRY(kl_topic_has_had_group(kl__writer_current()->engine->topics, topic, &has_had_group, err));
+    }
+    if (!has_had_group) {
+        KL_ASSERT(c->n_options < KL_CONNECTOR_OPTIONS_MAX);
+        c->options[c->n_options++] = (struct kl_connector_option){.name = "start", .value = "earliest"};
+    }
+    bool is_earliest = strcmp(kl_connector_option(c, "start", "latest"), "earliest") == 0;
+    return change_group(c, topic, is_earliest ? START_EARLIEST : START_LATEST, err);
 }
 
 /* ---- CREATE ---- */
@@ -174,8 +190,7 @@ static enum kl_rc create_connector(struct kl__ddl *d, struct kl_err *err) {
     KL_TRY(check_dead_letter(d, c, err));
 
     if (c->direction == KL_CONNECTOR_OUTGOING) {
-        bool is_earliest = strcmp(kl_connector_option(c, "start", "latest"), "earliest") == 0;
-        KL_TRY(change_group(c, kl_cat_topic_by_id(cat, c->topic_id), is_earliest ? START_EARLIEST : START_LATEST, err));
+        KL_TRY(create_group(c, kl_cat_topic_by_id(cat, c->topic_id), err));
     }
     kl_connector_put(d->change.batch, c);
     return kl__ddl_audit(d, "");

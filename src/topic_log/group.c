@@ -6,7 +6,8 @@
  *
  * Format 2, which only sharding uses, has the generation, a u64, after the time. Format 3, for a group that has lost
  * messages, has the generation and then the time of the last loss, a u64. A dropped group leaves a tombstone, which is
- * the single byte 4, so that a worker that still runs does not receive all messages again.
+ * the single byte 4, so that a worker that still runs does not receive all messages again. The record with an empty
+ * name is not a group, but the summary of unread.c.
  *
  * The acknowledgments above the floor are bitmaps (kl_progress_flush) of the same record kind. Their keys extend the
  * group's key with NUL | first offset u64 big-endian. A name contains no NUL, so they directly follow its record.
@@ -70,8 +71,7 @@ void kl_topic__read_group_id(struct kl_slice id, uint32_t *ret_partition, struct
     *ret_name = kl_slice_from(id, sizeof(*ret_partition));
 }
 
-/* Opens an iterator over a topic's group records. Strip `prefix` from a key before passing it to read_group_key. */
-static struct kl_iter *iterate_groups(struct kl_topic_log *ts, uint32_t topic, struct kl_buf *prefix) {
+struct kl_iter *kl_topic__iterate_groups(struct kl_topic_log *ts, uint32_t topic, struct kl_buf *prefix) {
     kl_topic__meta_key(prefix, KL_META_TOPIC_GROUP, topic, 0, KL_SLICE_NONE);
     prefix->len -= sizeof(uint16_t); /* drop the partition number to match all partitions */
     struct kl_iter *it =
@@ -80,7 +80,7 @@ static struct kl_iter *iterate_groups(struct kl_topic_log *ts, uint32_t topic, s
     return it;
 }
 
-static struct kl_slice read_group_key(struct kl_slice key, uint32_t *ret_partition) {
+struct kl_slice kl_topic__read_group_key(struct kl_slice key, uint32_t *ret_partition) {
     struct kl_reader r;
     kl_reader_init(&r, key);
     *ret_partition = kl_read_be16(&r);
@@ -149,7 +149,7 @@ static struct kl_progress *read_group(struct kl_iter *it, uint64_t end) {
 static enum kl_rc load_groups(
     struct kl_topic_log *ts, struct kl_topic__state *s, uint32_t first, uint32_t last, struct kl_err *err) {
     struct kl_buf prefix = {0}, start = kl_buf_on((char[16]){0}, 16);
-    struct kl_iter *it = iterate_groups(ts, s->id, &prefix);
+    struct kl_iter *it = kl_topic__iterate_groups(ts, s->id, &prefix);
     if (first > 0) {
         kl_topic__meta_key(&start, KL_META_TOPIC_GROUP, s->id, first, KL_SLICE_NONE);
         kl_iter_seek(it, kl_buf_view(&start));
@@ -157,11 +157,11 @@ static enum kl_rc load_groups(
     while (kl_iter_valid(it)) {
         struct group_id id;
         uint32_t partition;
-        struct kl_slice name = read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &partition);
+        struct kl_slice name = kl_topic__read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &partition);
         if (partition > last) {
             break;
         }
-        if (!kl_topic__has_log(s, partition) || kl_topic__check_group(name, NULL) != KL_OK ||
+        if (name.len == 0 || !kl_topic__has_log(s, partition) || kl_topic__check_group(name, NULL) != KL_OK ||
             kl_topic__is_tombstone(kl_iter_value(it))) {
             kl_iter_next(it);
             continue;
@@ -621,6 +621,7 @@ enum kl_rc kl_topic__put_ack(struct kl_topic_log *ts, struct kl_topic__state *s,
     if (rc == KL_E_NOT_FOUND) { /* the group was dropped after validation, which must not fail the commit */
         rc = KL_OK;
     } else if (rc == KL_OK && op->kind == KL_TOPIC_FORGET) {
+        rc = kl_topic__note_dropped_group(op, p->corrupt ? 0 : p->floor, batch, err);
         kl_progress_seek(p, 0); /* empties the bitmaps, so that the flush deletes them */
         kl_progress_flush(p, put_bitmap, &(struct bitmap_writer){kl_buf_view(&key), batch});
         kl_topic__forget_group(s, op->partition, op->group);
@@ -630,6 +631,10 @@ enum kl_rc kl_topic__put_ack(struct kl_topic_log *ts, struct kl_topic__state *s,
             kl_batch_del(batch, KL_CF_META, kl_buf_view(&key));
         }
     } else if (rc == KL_OK) {
+        if (!p->stored || op->kind == KL_TOPIC_SEEK) {
+            rc = kl_topic__note_start(s, op->partition, op->kind == KL_TOPIC_SEEK ? op->offset : p->floor, batch, err);
+            p->stored = true; /* this operation or a later one of the commit writes the record */
+        }
         size_t n = apply_op(p, op);
         ts->acknowledged += n;
         if (op->result != NULL) {
@@ -729,12 +734,13 @@ enum kl_rc kl_topic_groups(struct kl_topic_log *ts, struct kl_topic *t,
     void (*visit)(void *ctx, const struct kl_topic_group *g), void *ctx, struct kl_err *err) {
     struct kl_buf prefix = {0};
     enum kl_rc rc = KL_OK;
-    struct kl_iter *it = iterate_groups(ts, t->id, &prefix);
+    struct kl_iter *it = kl_topic__iterate_groups(ts, t->id, &prefix);
     for (; rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_topic_group g = {0};
         struct kl_reader record;
-        g.name = read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &g.partition);
-        if (kl_topic__split_bitmap_key(&g.name, &(uint64_t){0}) || kl_topic__is_tombstone(kl_iter_value(it))) {
+        g.name = kl_topic__read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &g.partition);
+        if (g.name.len == 0 || kl_topic__split_bitmap_key(&g.name, &(uint64_t){0}) ||
+            kl_topic__is_tombstone(kl_iter_value(it))) {
             continue;
         }
         kl_reader_init(&record, kl_iter_value(it));
@@ -838,10 +844,10 @@ static enum kl_rc extend_tombstones(
     struct kl_topic_log *ts, uint32_t topic, uint32_t n_shards, struct kl_batch *batch, struct kl_err *err) {
     kl_auto_buf prefix = {0};
     kl_auto_buf key = {0};
-    struct kl_iter *it = iterate_groups(ts, topic, &prefix);
+    struct kl_iter *it = kl_topic__iterate_groups(ts, topic, &prefix);
     for (; kl_iter_valid(it); kl_iter_next(it)) {
         uint32_t partition;
-        struct kl_slice name = read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &partition);
+        struct kl_slice name = kl_topic__read_group_key(kl_slice_from(kl_iter_key(it), prefix.len), &partition);
         for (uint32_t i = 0; partition == 0 && kl_topic__is_tombstone(kl_iter_value(it)) && i < n_shards; i++) {
             kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, topic, KL_SHARD_PARTITION0 + i, name);
             kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_topic__tombstone());

@@ -139,6 +139,10 @@ void kl_topic__forget_schemas(struct kl_topic__state *s);
 void kl_topic__forget_groups(struct kl_topic__state *s);
 
 /* ---- group.c ---- */
+/* Opens an iterator over a topic's group records, and writes the common prefix of their keys to `prefix`. */
+struct kl_iter *kl_topic__iterate_groups(struct kl_topic_log *ts, uint32_t topic, struct kl_buf *prefix);
+/* Parses the part of such a key after the prefix, and returns the group's name. */
+struct kl_slice kl_topic__read_group_key(struct kl_slice key, uint32_t *ret_partition);
 /* Decodes a group's stored record into a new struct kl_progress, which is marked as corrupt on failure. `end` is the
  * end offset of the partition. */
 struct kl_progress *kl_topic__group_decode(struct kl_slice record, uint64_t end);
@@ -200,6 +204,19 @@ enum kl_rc kl_topic__find_lowest_floor(
 void kl_topic__unclaim(struct kl_topic_log *ts, const struct kl_topic_op *op);
 /* Removes a group from memory, but keeps its stored record. Requires state_lock. */
 void kl_topic__forget_group(struct kl_topic__state *s, uint32_t partition, struct kl_slice name);
+
+/* ---- unread.c; requires publish_lock ---- */
+/* Records that a group is created at an offset or moved to it. Requires state_lock, and a new group that is not marked
+ * as stored yet. */
+enum kl_rc kl_topic__note_start(
+    const struct kl_topic__state *s, uint32_t partition, uint64_t offset, struct kl_batch *batch, struct kl_err *err);
+/* Records that a KL_TOPIC_FORGET drops a group that has acknowledged the messages below `floor`. */
+enum kl_rc kl_topic__note_dropped_group(
+    const struct kl_topic_op *op, uint64_t floor, struct kl_batch *batch, struct kl_err *err);
+/* Counts the unread messages that a KL_TOPIC_TRIM of retention, which has is_loss, is about to remove from `l`. Any
+ * other one resets the count. Acquires state_lock. */
+enum kl_rc kl_topic__note_trim(struct kl_topic_log *ts, const struct kl_topic__log *l, const struct kl_topic_op *op,
+    struct kl_batch *batch, struct kl_err *err);
 
 /* ---- leases.c; requires state_lock ---- */
 /* Replicates a consumer group's message leases to the other nodes. Call this after leases were granted, extended or

@@ -74,6 +74,9 @@ static void free_progress(struct kl_progress *p) {
     }
 }
 
+/* Returns true for the record of unread.c. */
+static bool is_summary(const struct kl_topic_record *x) { return x->kind == KL_TOPIC_POSITION && x->group.len == 0; }
+
 /* ---- finding the offsets ---- */
 
 /* Applies a record to the offset range or the groups of its partition, or notes the table of a schema. */
@@ -81,7 +84,7 @@ static enum kl_rc survey_record(void *ctx, const struct kl_op *op, struct kl_err
     struct kl_topic_load *l = ctx;
     struct kl_topic_record x;
     struct topic *t = topic_of(l, op, &x);
-    if (t == NULL) {
+    if (t == NULL || is_summary(&x)) {
         return KL_OK;
     }
 
@@ -344,7 +347,7 @@ static void convert_message(const struct kl_topic_load *l, const struct partitio
     kl_buf_slice(out, kl_slice(r.ptr, (size_t)(r.end - r.ptr)));
 }
 
-/* Writes a schema, or a message that is in its partition's final range. */
+/* Writes a schema, the summary of a declared partition, or a message that is in its partition's final range. */
 static enum kl_rc write_record(void *ctx, const struct kl_op *op, struct kl_err *err) {
     const struct kl_topic_load *l = ctx;
     struct kl_topic_record x;
@@ -356,6 +359,11 @@ static enum kl_rc write_record(void *ctx, const struct kl_op *op, struct kl_err 
     if (x.kind == KL_TOPIC_SCHEMA) {
         kl_topic__schema_key(&key, t->id, (struct kl_topic__schema_id){0, new_table_id(l, x.table), x.version});
         return put(l, KL_CF_LOG, kl_slice(key.data, key.len), op->value, err);
+    }
+    if (is_summary(&x)) {
+        scoped_buf meta_key = {0};
+        kl_topic__meta_key(&meta_key, KL_META_TOPIC_GROUP, t->id, x.partition, KL_SLICE_NONE);
+        return x.partition < t->n_declared ? put(l, KL_CF_META, kl_buf_view(&meta_key), op->value, err) : KL_OK;
     }
     const struct partition *p = partition_of(t, x.partition);
     if (x.kind != KL_TOPIC_MESSAGE || x.offset < p->begin || x.offset >= p->end) {

@@ -108,6 +108,7 @@ struct sweep {
     uint32_t partition;
     struct kl_topic_position at;
     struct kl_topic__needed needed;
+    bool clears; /* CLEAR TOPIC, instead of a limit, removes the messages */
 };
 
 /* Finds the first message from offset `from` on after which at most max_bytes remain. */
@@ -154,6 +155,7 @@ enum kl_rc kl_topic__put_trim(struct kl_topic_log *ts, struct kl_topic__state *s
     if (op->offset < l->first) {
         return KL_OK; /* CLEAR TOPIC has overtaken a sweep */
     }
+    KL_TRY(kl_topic__note_trim(ts, l, op, batch, err));
     struct kl_reader r;
     kl_reader_init(&r, op->value);
     l->next_gaps.n = kl_read_varint(&r);
@@ -204,6 +206,7 @@ static enum kl_rc commit_cut(struct sweep *w, struct cut cut, const uint64_t *ev
         .topic = w->topic,
         .partition = w->partition,
         .offset = cut.offset,
+        .is_loss = !w->clears,
         .value = kl_buf_view(&value)};
     KL_TRY(w->ts->commits.commit(w->ts->commits.ctx, &op, 1, err));
     if (cut.offset <= w->at.begin) {
@@ -215,8 +218,8 @@ static enum kl_rc commit_cut(struct sweep *w, struct cut cut, const uint64_t *ev
 /* Callers clear the whole partition, so no gaps remain. */
 enum kl_rc kl_topic_trim(
     struct kl_topic_log *ts, struct kl_topic *t, uint32_t partition, uint64_t offset, struct kl_err *err) {
-    return commit_cut(
-        &(struct sweep){.ts = ts, .topic = t, .partition = partition}, (struct cut){.offset = offset}, NULL, 0, err);
+    return commit_cut(&(struct sweep){.ts = ts, .topic = t, .partition = partition, .clears = true},
+        (struct cut){.offset = offset}, NULL, 0, err);
 }
 
 static int compare_sizes(const void *a, const void *b) {

@@ -37,7 +37,7 @@ static enum kl_rc start_group(
     if (topic == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "topic \"%s\" was dropped", c->topic);
     }
-    bool is_restored = c->state != KL_CONNECTOR_RUNNING;
+    bool is_restored = c->error[0] != '\0'; /* a connector that is created as paused has no error */
     bool is_earliest = c->owns_topic || strcmp(kl_connector_option(c, "start", "latest"), "earliest") == 0;
     const struct kl__seek seek = {
         .topic = topic, .from = is_earliest && !is_restored ? KL_FROM_EARLIEST : KL_FROM_TIME, .time_us = latest_us};

@@ -4,6 +4,9 @@
 #include "modules/topics/route_call.h"
 #include "modules/topics/topics.h"
 #include "topic_log/erasure.h"
+#include "topic_log/unread.h"
+
+#include <stdlib.h>
 
 /* interval for deleting expired messages; shorter than for other data because topics grow quickly */
 #define EXPIRY_MS (60 * 1000)
@@ -55,6 +58,33 @@ static enum kl_rc erase_messages(
     return kl_topic_log_erase_users(e->topics, e->options.catalog, users, stop, err);
 }
 
+/* Reports the topics that have lost messages that no group has read. */
+static void check_unread(struct kl_engine *e, kl__report_problem *report, void *ctx) {
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
+        const struct kl_topic *t = kl_cat_topic_at(cat, i);
+        struct kl_topic_loss loss;
+        /* Other problems report a store that cannot be read. */
+        if (!t->options.keeps_unacknowledged ||
+            kl_topic_unread_loss(e->topics, t, &loss, &(struct kl_err){0}) != KL_OK || loss.messages == 0) {
+            continue;
+        }
+        kl_autofree char *message = kl_xprintf("Topic %s has lost %llu message%s that no group has read",
+            t->qualified.ptr, (unsigned long long)loss.messages, loss.messages == 1 ? "" : "s");
+        kl_auto_buf page = {0};
+        kl_buf_puts(&page, "topics/");
+        kl_percent_encode(&page, t->qualified, "");
+        kl_buf_putc(&page, '\0');
+        report(ctx, &(struct kl__problem){
+                        .subject = t->qualified.ptr, .message = message, .page = page.data, .since_us = loss.last_us});
+    }
+}
+
+static const struct kl__problem_kind lost_problem = {.name = "topic_lost",
+    .hint = "Start a worker or create a connector, and redo the lost work from its tables. If the topic needs no "
+            "group, set its retention_seconds to a number. CLEAR TOPIC resets the count.",
+    .check = check_unread};
+
 const struct kl__module kl__topics_module = {
     .name = "topics",
     .records =
@@ -70,6 +100,7 @@ const struct kl__module kl__topics_module = {
                 KL__OWN_THREAD},
         },
     .services = {&kl__consumer_requests, &kl__partition_requests},
+    .problems = {&lost_problem},
     .init = kl__topics_open,
     .deinit = deinit,
     .become_follower = wake_consumers,

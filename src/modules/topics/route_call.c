@@ -123,7 +123,8 @@ static enum kl_rc run_item(struct kl_engine *e, struct kl__topic_call *call, str
         return KL_OK;
     case KL__TOPIC_CLEAR:
         KL_TRY(kl_topic_position(e->topics, c.topic, op->partition, KL_SLICE_NONE, &at, err));
-        return at.begin < at.end ? kl_topic_trim(e->topics, c.topic, op->partition, at.end, err) : KL_OK;
+        /* A partition that has become empty may have a loss to reset. */
+        return at.end > 0 ? kl_topic_trim(e->topics, c.topic, op->partition, at.end, err) : KL_OK;
     default:
         return find_position(e, &c, item, err);
     }

@@ -301,7 +301,9 @@ for (const encrypted of [false, true]) {
       CREATE SHARED TABLE app.answers (id INT PRIMARY KEY, body TEXT);
       CREATE TOPIC app.asked PARTITIONS 2; ALTER TOPIC app.asked ADD SOURCE app.questions ON INSERT;
       CREATE TOPIC app.news; PUBLISH TO app.news VALUE 'cleared'`);
-    await root.ok(`CREATE CONNECTOR app.hook FROM TOPIC app.news TO WEBHOOK '${receiver.url}' WITH (private = true)`);
+    await root.ok(
+      `CREATE CONNECTOR app.hook FROM TOPIC app.news TO WEBHOOK '${receiver.url}' WITH (private = true, start = 'latest')`,
+    );
     await root.ok('ALTER CONNECTOR app.hook PAUSE');
     await work(root); // creates the group
     const [ann, bob, eve] = await Promise.all(['ann', 'bob', 'eve'].map((name) => lost.createUser(name)));

@@ -97,6 +97,17 @@ test('a connector on an existing topic starts and ends in both groups', async (t
   }
 });
 
+test("a topic's first connector receives the waiting messages of both groups, even if it starts paused", async (t) => {
+  const receiver = await Receiver.start(t);
+  await root.all(`CREATE NAMESPACE first; CREATE USER TABLE first.t (id INT PRIMARY KEY, n INT);
+    CREATE TOPIC first.rows; ALTER TOPIC first.rows ADD SOURCE first.t ON INSERT`);
+  await write('first.t', 0);
+  await root.ok(`CREATE CONNECTOR first.c FROM TOPIC first.rows TO WEBHOOK '${receiver.url}'
+    WITH (private = true, paused = true)`);
+  await root.ok('ALTER CONNECTOR first.c RESUME');
+  assert.deepEqual((await receiver.until(2)).map((request) => request.data.user).sort(), ['ann', 'bob']);
+});
+
 test('retries are reported, and a dead letter stays in its shard', { list: 'qualify' }, async (t) => {
   const receiver = await createHook(t, 'c');
   receiver.respond = (request) => (request.data.user === 'ann' ? 500 : 200);

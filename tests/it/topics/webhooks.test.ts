@@ -460,7 +460,7 @@ test('messages that are deleted before delivery count as lost once', async (t) =
 test('published messages and erasures are forwarded, but not the rows of an erased user', async (t) => {
   const { receiver } = await setUp(t);
   await root.all(`ALTER CONNECTOR w.hook PAUSE; PUBLISH TO w.dead VALUE 'earlier';
-    CREATE CONNECTOR w.news FROM TOPIC w.dead TO WEBHOOK '${receiver.url}' WITH (private = true);
+    CREATE CONNECTOR w.news FROM TOPIC w.dead TO WEBHOOK '${receiver.url}' WITH (private = true, start = 'latest');
     CREATE CONNECTOR w.erased FROM TOPIC auth.erasures TO WEBHOOK '${receiver.url}' WITH (private = true);
     PUBLISH TO w.dead KEY 'k' VALUE 'later'`);
   await receiver.until(1);
