@@ -466,8 +466,11 @@ enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice 
     struct kl_topic *topic = kl_cat_topic_named(kl_catalog_draft(change->engine->options.catalog), c.topic);
     c.id = kl_random_u64();
     c.topic_id = topic != NULL ? topic->id : 0;
-    c.state = KL_CONNECTOR_PAUSED;
-    c.error = "the connector was restored from a backup; run ALTER CONNECTOR ... RESUME if it should run here";
+    /* system.problems must not advise resuming a connector that an administrator had paused. */
+    if (rc == KL_OK || c.state != KL_CONNECTOR_PAUSED || c.error[0] != '\0') {
+        c.state = KL_CONNECTOR_PAUSED;
+        c.error = "the connector was restored from a backup; run ALTER CONNECTOR ... RESUME if it should run here";
+    }
     kl_connector_put(change->batch, &c);
     /* A restored topic already has the group, at its first unsent message. */
     return topic != NULL ? change_group(&c, topic, START_IF_MISSING, err) : KL_OK;

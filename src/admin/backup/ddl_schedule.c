@@ -114,6 +114,9 @@ static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
     if (plan->schedule_change != KL_SCHEDULE_PAUSE) {
         KL_TRY(kl__copied_check(d->run->engine, KL__INHERITED_SCHEDULE, s.name, err));
     }
+    if (kl__schedule_is_stopped(&s)) {
+        s.error = KL_SLICE_NONE;
+    }
     switch (plan->schedule_change) {
     case KL_SCHEDULE_PAUSE:
         s.paused = true;

@@ -60,6 +60,7 @@ const struct kl__module kl__backups_module = {
             {"backup snapshot", kl__backup_snapshot_expire, EXPIRE_MS, EXPIRE_MS, KL__ON_ALL_NODES, KL__TIMER_THREAD},
         },
     .services = {&kl__backup_requests, &kl__backup_log_service},
+    .problems = {&kl__schedule_stopped_problem},
     .init = init,
     .start = start,
     .stop = stop,

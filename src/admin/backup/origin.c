@@ -212,7 +212,7 @@ static enum kl_rc pause_shared_schedules(struct kl__restore_run *run, struct kl_
         enum kl_rc rc = kl_backup_schedule_get(batch, run->shared_schedules.items[i].name, &run->arena, &s, err);
         KL_TRY(kl_ignore_missing(rc));
         if (rc == KL_OK && kl__schedule_origin(&h, &s) == 0) {
-            s.paused = true;
+            kl__schedule_stop(&s);
             kl_backup_schedule_put(batch, &s);
             KL_TRY(kl__restore_inherit_schedule(run, batch, &s, err));
         }

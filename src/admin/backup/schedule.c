@@ -4,6 +4,8 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/peer.h"
 #include "storage/files/copied_directory.h"
+#include "storage/files/origins.h"
+#include "storage/writer/module.h"
 #include "storage/writer/shard_map.h"
 
 #include <stdio.h>
@@ -79,10 +81,64 @@ struct kl_backup_schedule kl__schedule_without_state(const struct kl_backup_sche
         .at_us = s->at_us,
         .keep = s->keep,
         .with_log = s->with_log,
+        .paused = s->paused && !kl__schedule_is_stopped(s),
         .created_us = s->created_us,
         .first_us = s->first_us,
         .next_us = s->next_us};
 }
+
+/* ---- schedules that a restore has stopped ---- */
+
+void kl__schedule_stop(struct kl_backup_schedule *s) {
+    if (!s->paused) {
+        s->paused = true;
+        s->failures = 0;
+        s->error = KL_S("a restore has paused the schedule");
+    }
+}
+
+bool kl__schedule_is_stopped(const struct kl_backup_schedule *s) {
+    return s->paused && s->failures == 0 && s->error.len > 0;
+}
+
+struct reporter {
+    struct kl_engine *engine;
+    kl__report_problem *report;
+    void *ctx;
+};
+
+/* Passes a stopped schedule to the reporter in ctx, unless its original may still run it. backup_log_paused reports one
+ * with a log. */
+static enum kl_rc report_stopped(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    const struct reporter *r = ctx;
+    if (!kl__schedule_is_stopped(s) || s->with_log) {
+        return KL_OK;
+    }
+    kl__auto_inheritance h;
+    KL_TRY(kl__inheritance_read(r->engine, &h, err));
+    const enum kl__origin_state origin = kl__schedule_origin(&h, s);
+    if (origin == KL__ORIGIN_UNDECIDED || origin == KL__ORIGIN_RUNNING) {
+        return KL_OK;
+    }
+    kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(s->name));
+    kl_autofree char *message = kl_xprintf("Backup schedule %s was paused by a restore", name);
+    r->report(r->ctx,
+        &(struct kl__problem){.subject = name, .message = message, .sql = "SHOW BACKUP SCHEDULES", .page = "backups"});
+    return KL_OK;
+}
+
+static void check_stopped(struct kl_engine *e, kl__report_problem *report, void *ctx) {
+    kl_auto_arena arena;
+    kl_arena_init(&arena, RECORDS_BYTES);
+    if (kl__owns_global_data(e)) {
+        (void)kl_backup_schedules_each(
+            e->options.store, NULL, &arena, report_stopped, &(struct reporter){e, report, ctx}, &(struct kl_err){0});
+    }
+}
+
+const struct kl__problem_kind kl__schedule_stopped_problem = {.name = "backup_stopped",
+    .hint = "Run ALTER BACKUP SCHEDULE … RESUME. If the schedule should stay paused, use PAUSE instead.",
+    .check = check_stopped};
 
 /* ---- updating a schedule's record on the metadata writer thread ---- */
 

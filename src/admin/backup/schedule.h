@@ -46,8 +46,13 @@ void kl__schedule_files_close(struct kl__schedule_files *f);
 #define kl__auto_schedule_files __attribute__((cleanup(kl__schedule_files_close))) struct kl__schedule_files
 
 /* Returns a shallow copy of the schedule without its run state, because its backups belong to the server that created
- * them. */
+ * them. The copy is paused only if an administrator has paused the schedule. */
 struct kl_backup_schedule kl__schedule_without_state(const struct kl_backup_schedule *s);
+/* Pauses a schedule for a restore. Unless an administrator had paused it, the schedule is then stopped: it has an error
+ * without a failure, until it is resumed or paused explicitly. */
+void kl__schedule_stop(struct kl_backup_schedule *s);
+bool kl__schedule_is_stopped(const struct kl_backup_schedule *s);
+extern const struct kl__problem_kind kl__schedule_stopped_problem;
 /* Makes the schedule due now, so that its next run starts immediately unless it is paused. Waits for the metadata
  * writer thread. Returns KL_E_NOT_FOUND if the schedule was dropped. */
 enum kl_rc kl__schedule_run_now(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err);

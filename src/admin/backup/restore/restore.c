@@ -388,7 +388,7 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
         enum kl_rc rc = kl_backup_schedule_get(batch, x->name, &j->run.arena, &old, err);
         if (rc == KL_E_NOT_FOUND) {
             s = kl__schedule_without_state(&s);
-            s.paused = true;
+            kl__schedule_stop(&s);
             kl_backup_schedule_put(batch, &s);
             rc = kl__restore_inherit_schedule(&j->run, batch, &s, err);
         }
