@@ -289,11 +289,26 @@ enum kl_rc kl__call_put(struct kl__call_event *n, struct kl__writer *w, struct k
     return KL_OK;
 }
 
+/* Restores a token's usage unless this server has its own, so that a recovery does not renew the budgets. */
+static enum kl_rc restore_usage(struct log *l, const struct kl_op *record, struct kl_err *err) {
+    struct kl_key k;
+    const struct kl_slice key = make_key(&k, &l->scope, 't', kl_slice_from(record->key, 1));
+    enum kl_rc rc = kl_batch_get(l->batch, KL_CF_DEAD, key, l->tmp, err);
+    if (rc == KL_E_NOT_FOUND) {
+        kl_batch_put(l->batch, KL_CF_DEAD, key, record->value);
+    }
+    return kl_ignore_missing(rc);
+}
+
 enum kl_rc kl__call_restore(
     struct kl_slice user, const struct kl_op *record, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     struct kl__logged_call c;
     struct kl_key k;
     struct log l;
+    if (kl_slice_starts_with(record->key, KL_S("t")) && record->key.len <= 1 + KL_AGENT_ID_BYTES) {
+        KL_TRY(open_log(&l, user, w, s, err));
+        return restore_usage(&l, record, err);
+    }
     if (!kl__is_call_key(record->key)) {
         return KL_OK;
     }

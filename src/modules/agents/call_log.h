@@ -53,8 +53,8 @@ enum kl_rc kl__call_put(struct kl__call_event *n, struct kl__writer *w, struct k
 /* receives the call events that followers forward to the leader (calls.c) */
 extern const struct kl_peer_source kl__call_peer_source;
 /* Adds a call from a backup to the user's log, unless the log already contains it, has dropped it, or is full. `record`
- * holds a key suffix (the part after KL_CALLS_ID) and that key's value; records that are not calls are ignored. Runs on
- * the writer thread of the user's shard. */
+ * holds a key suffix (the part after KL_CALLS_ID) and that key's value. A token's usage is added if it is missing, and
+ * other records are ignored. Runs on the writer thread of the user's shard. */
 enum kl_rc kl__call_restore(
     struct kl_slice user, const struct kl_op *record, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 
