@@ -210,11 +210,17 @@ static enum kl_rc put_owner(struct writing *w, struct kl_slice name, struct kl_e
     return kl_ignore_missing(rc);
 }
 
-/* Appends the current operation if it changes a definition that restore/replay.c restores. */
+/* Appends the current operation if it changes a definition that restore/replay.c restores, or requests an erasure,
+ * which the keyring may not show yet. */
 static enum kl_rc put_meta(struct writing *w, struct kl_err *err) {
     const struct kl_op *op = &w->op;
     enum kl__backup_kind kind = kl__backup_kind_of(op);
     struct kl_slice user = KL_S("");
+    if (op->kind == KL_OP_PUT && kl_op_has_kind(op, KL_META_ERASURE)) {
+        struct kl__erasure x;
+        KL_TRY(kl__erasure_decode(op->key, op->value, &x, err));
+        return x.state == KL__ERASURE_REQUESTED ? put_owned(w, x.user, op->value, err) : KL_OK;
+    }
     if (kind == 0 || (kind == KL__BACKUP_TOKEN && !kl_agent_is_record_key(op->key))) {
         return KL_OK;
     }

@@ -1,6 +1,7 @@
 #include "admin/backup/restore/erasures.h"
 #include "admin/backup/receipts.h"
 #include "admin/backup/restore/groups.h"
+#include "admin/backup/restore/replay.h"
 #include "base/fault.h"
 #include "catalog/sequence.h"
 #include "ddl/ddl.h"
@@ -11,6 +12,7 @@
 #include "storage/files/garbage.h"
 #include "storage/rpc/peers.h"
 #include "storage/writer/closed_tables.h"
+#include "storage/writer/erased.h"
 #include "storage/writer/ranges.h"
 #include "storage/writer/shard_map.h"
 
@@ -157,6 +159,43 @@ enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
             has_closed ? ", so they are closed until you repeat the restore" : "");
     }
     return rc;
+}
+
+/* ---- resuming the erasures that the original had not finished ---- */
+
+struct resumption {
+    struct kl__awaited awaited;
+    struct kl_slice user;
+    int64_t requested_us;       /* on the original */
+    struct kl__erasure erasure; /* its state is 0 unless it was requested here */
+};
+
+/* Requests the erasure if the restore has created the account to which the original's request applies. */
+static enum kl_rc apply_resumption(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct resumption *x = KL_CONTAINER_OF(c, struct resumption, awaited.cmd);
+    struct kl_user u;
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, x->user, &w->scratch, &u, &c->err);
+    if (rc == KL_OK && u.deleted_us != 0 && u.created_us <= x->requested_us && !kl__is_erased(w->engine, x->user)) {
+        kl__erasure_request(w->engine, s->batch, x->user, &x->erasure);
+    }
+    return kl_ignore_missing(rc);
+}
+
+enum kl_rc kl__restore_resume_erasures(struct kl__restore_run *run, struct kl_err *err) {
+    const struct kl_map_entry *en;
+    for (size_t it = 0; run->replay != NULL && (en = kl_map_next(kl__replay_erasures(run->replay), &it)) != NULL;) {
+        struct resumption x = {.user = kl_slice(en->key, en->key_len), .requested_us = (intptr_t)en->value};
+        kl__awaited_init(&x.awaited, run->engine, KL_SHARD_META, apply_resumption);
+        x.awaited.cmd.reads_batch = true;
+        enum kl_rc rc = kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);
+        if (x.erasure.state != 0 && rc == KL_OK) {
+            kl__erasure_queue_job(run->engine, &x.erasure);
+        } else if (x.erasure.state != 0) {
+            kl__erasure_reread(run->engine, x.user);
+        }
+        KL_TRY(rc);
+    }
+    return KL_OK;
 }
 
 /* ---- scrubbing ---- */

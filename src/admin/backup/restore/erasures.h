@@ -21,6 +21,9 @@ enum kl_rc kl__restore_reopen_tables(struct kl__restore_run *run, struct kl_map 
  * after the tables are published, including in a job that resumes. */
 enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err);
+/* Requests the erasures again that the log has requested, but whose accounts the restore has created. Without that, a
+ * backup that lacks their receipts would give those users another grace period. Blocks. */
+enum kl_rc kl__restore_resume_erasures(struct kl__restore_run *run, struct kl_err *err);
 /* Removes the erased rows from all files. If a node or storage is unavailable, warns and submits a scrub job. */
 enum kl_rc kl__restore_scrub(struct kl__restore_run *run, struct kl_err *err);
 /* Queues a job that scrubs all files after the current restore, and retries until it succeeds. Blocks. */

@@ -3,6 +3,7 @@
 #include "admin/backup/directory_internal.h"
 #include "catalog/topic_copy.h"
 #include "commit/filter.h"
+#include "modules/users/erasure/erasure.h"
 #include "storage/scan/tiers.h"
 
 #include <stdlib.h>
@@ -38,6 +39,7 @@ struct kl__replay {
     /* Definitions changed in the log; maps u8 kind followed by the name (the id for a table or topic) to struct
      * change. */
     struct kl_map changes;
+    struct kl_map erasures;   /* user -> time at which the last erasure in the log was requested */
     struct kl_map targets;    /* old id of a table or index (u32) -> struct target */
     struct kl_map partitions; /* new table id (u32) | user -> struct partition */
     struct kl_arena arena;
@@ -128,6 +130,11 @@ static enum kl_rc record_definition(struct kl__replay *r, const struct kl_op *op
 static enum kl_rc scan_op(struct kl__replay *r, const struct kl_entry *e, const struct kl_op *op, struct kl_err *err) {
     if (r->source.backup->is_encrypted && kl_op_has_kind(op, KL_META_KEYS) && op->key.len > 2) {
         return kl__restore_key_record(r->run, (uint8_t)op->key.ptr[1], kl_slice_from(op->key, 2), op->value, err);
+    }
+    if (op->kind == KL_OP_PUT && kl_op_has_kind(op, KL_META_ERASURE)) {
+        struct kl__erasure x;
+        KL_TRY(kl__erasure_decode(op->key, op->value, &x, err));
+        kl_map_put(&r->erasures, x.user, (void *)(intptr_t)x.requested_us);
     }
     if (op->cf == KL_CF_META) {
         return record_definition(r, op, err);
@@ -260,6 +267,8 @@ enum kl_rc kl__replay_changed_logins(
     }
     return KL_OK;
 }
+
+const struct kl_map *kl__replay_erasures(const struct kl__replay *r) { return &r->erasures; }
 
 /* ---- reading the log up to the target time ---- */
 
@@ -581,6 +590,7 @@ void kl__replay_free(struct kl__replay *r) {
     kl__log_dir_close(r->log_dir);
     kl_map_deinit(&r->names);
     kl_map_deinit(&r->changes);
+    kl_map_deinit(&r->erasures);
     kl_map_deinit(&r->targets);
     kl_map_deinit(&r->partitions);
     kl_arena_deinit(&r->arena);

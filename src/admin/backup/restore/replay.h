@@ -29,6 +29,8 @@ enum kl_rc kl__replay_definitions(
  * at the target time, or empty if there is none. Call after kl__replay_definitions. Does not block. */
 enum kl_rc kl__replay_changed_logins(
     const struct kl__replay *r, kl__visit_definition *visit, void *ctx, struct kl_err *err);
+/* Returns a borrowed map from each user whose erasure the log requests to the time of the last request. */
+const struct kl_map *kl__replay_erasures(const struct kl__replay *r);
 /* Applies the logged commits up to the target time. Call after the rows of run->tables have been loaded. Waits for the
  * writer threads. */
 enum kl_rc kl__replay_rows(struct kl__replay *r, struct kl_err *err);

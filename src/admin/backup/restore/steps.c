@@ -644,6 +644,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc == KL_OK && run->needs_scrub) {
         rc = kl__restore_scrub(run, err);
     }
+    if (rc == KL_OK && run->is_whole) {
+        rc = kl__restore_resume_erasures(run, err);
+    }
     if (rc == KL_OK && run->published) {
         kl__restore_validate_keys(run);
     }
