@@ -11,8 +11,7 @@
  * at most once a minute. Used tokens are purged through the due list (expiry.h).
  *
  * A guest's refresh token usually does not expire, but its revocation has the ordinary lifetime too. Revoking a guest's
- * session also increments the account's token_epoch, which rejects the token permanently and, unlike this list, is
- * restored from backups.
+ * session also increments the account's token_epoch, which rejects the token permanently.
  *
  * A refresh token is single-use. It may be presented again within a minute, as by a second browser tab, and then yields
  * the same new tokens. After that, it is accepted until a newer token of its session has been used, because the
@@ -24,6 +23,7 @@
  * alone rejects, including the retry of its logout.
  *
  * Only the owner of the batch may revoke or use a token; the other functions may be called from any thread. */
+#include "auth/revoked.h"
 #include "auth/committed.h"
 #include "auth/expiry.h"
 #include "auth/internal.h"
@@ -97,6 +97,16 @@ static void put_record(struct kl_batch *b, struct kl_slice id, const struct reco
     }
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&bytes));
     kl_buf_deinit(&bytes);
+}
+
+enum kl_rc kl_revocation_check(struct kl_slice id, struct kl_slice record, struct kl_err *err) {
+    return decode(id, record, &(struct record){0}, err);
+}
+
+void kl_revocation_put(struct kl_batch *b, struct kl_slice id, struct kl_slice record) {
+    struct kl_auth__key key;
+    kl_auth__key(&key, KL_META_REVOKED, id);
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), record);
 }
 
 enum kl_rc kl_auth__revoked_load(struct kl_tokens *t, struct kl_err *err) {

@@ -216,6 +216,18 @@ static enum kl_rc write_reservation(void *ctx, const struct kl__reservation *r, 
     return put_record(j, err);
 }
 
+/* Writes the revoked sessions, whose tokens a server with the same signing secret would otherwise accept. */
+static enum kl_rc write_revocations(struct job *j, struct kl_err *err) {
+    kl_auto_iter *it = kl_record_iter(j->run.engine->options.store, KL_META_REVOKED, j->run.snap);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        kl_buf_u8(&j->record, KL__BACKUP_REVOCATION);
+        kl_buf_lstr(&j->record, kl_slice_from(kl_iter_key(it), 1));
+        kl_buf_slice(&j->record, kl_iter_value(it));
+        KL_TRY(put_record(j, err));
+    }
+    return kl_iter_status(it, err);
+}
+
 static enum kl_rc write_origin(void *ctx, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct job *j = ctx;
     kl_buf_u8(&j->record, KL__BACKUP_ORIGIN);
@@ -288,6 +300,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     }
     if (is_main && is_full_backup(j)) {
         KL_TRY(kl_backup_schedules_each(j->run.engine->options.store, j->run.snap, &j->arena, write_schedule, j, err));
+        KL_TRY(KL_WRITES(KL_FORMAT_0_4) ? write_revocations(j, err) : KL_OK);
     }
     if (is_main) {
         /* In an encrypted backup, a later erasure destroys the key of its account. */

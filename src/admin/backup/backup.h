@@ -19,6 +19,7 @@
  *   'a'  s key without its kind byte | agent token record (auth/agent.c)
  *   'l'  s key without its kind byte | record of an incomplete backfill (storage/jobs/backfill_record.h)
  *   'v'  s key without its kind byte               a reserved name (modules/users/reserved_names.h)
+ *   'q'  s session id | record                     a revoked session (auth/revoked.c); since format 29
  *   'w'  s key without its kind byte | record      the database and its locations (origin.h)
  *   'h'  u32 number of the user records file
  *   'm'  u32 number of the topic records file (backup_topics.h)
@@ -57,6 +58,7 @@ enum kl__backup_kind {
     KL__BACKUP_TOKEN = 'a',
     KL__BACKUP_BACKFILL = 'l',
     KL__BACKUP_RESERVATION = 'v',
+    KL__BACKUP_REVOCATION = 'q',
     KL__BACKUP_ORIGIN = 'w',
     KL__BACKUP_TOPIC_RECORDS = 'm',
     KL__BACKUP_USER_RECORDS = 'h',

@@ -50,6 +50,7 @@ enum kl__backup_kind kl__backup_kind_of(const struct kl_op *op) {
         [KL_META_NAMESPACE] = KL__BACKUP_NAMESPACE,
         [KL_META_STORAGE] = KL__BACKUP_STORAGE,
         [KL_META_USER] = KL__BACKUP_USER,
+        [KL_META_REVOKED] = KL__BACKUP_REVOCATION,
         [KL_META_TABLE] = KL__BACKUP_TABLE,
         [KL_META_TOPIC] = KL__BACKUP_TOPIC,
         [KL_META_BACKUP_SCHEDULE] = KL__BACKUP_SCHEDULE,

@@ -51,6 +51,7 @@ struct kl_backup_schedule kl__schedule_without_state(const struct kl_backup_sche
 /* Pauses a schedule for a restore. Unless an administrator had paused it, the schedule is then stopped: it has an error
  * without a failure, until it is resumed or paused explicitly. */
 void kl__schedule_stop(struct kl_backup_schedule *s);
+/* Returns true if a restore has paused the schedule, and no administrator has altered it since. */
 bool kl__schedule_is_stopped(const struct kl_backup_schedule *s);
 extern const struct kl__problem_kind kl__schedule_stopped_problem;
 /* Makes the schedule due now, so that its next run starts immediately unless it is paused. Waits for the metadata

@@ -10,6 +10,7 @@
 #include "admin/backup/log_end.h"
 #include "admin/backup/parts.h"
 #include "admin/backup/receipts.h"
+#include "auth/revoked.h"
 #include "commit/commit.h"
 #include "modules/connectors/connector.h"
 #include "storage/files/origins.h"
@@ -325,6 +326,8 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
         return KL_OK;
     case KL__BACKUP_ORIGIN:
         return kl__inherited_decode(d->name, d->record, &(struct kl__inherited){0}, err);
+    case KL__BACKUP_REVOCATION:
+        return kl_revocation_check(d->name, d->record, err);
     case KL__BACKUP_BACKFILL:
     case KL__BACKUP_RESERVATION:
     case KL__BACKUP_STORAGE:

@@ -91,6 +91,7 @@ struct kl__restore_run {
     struct kl__restore_list dropped; /* USER tables of the backup that are skipped because they no longer exist */
     /* definitions collected by the `visit` callback of kl__restore_find */
     struct kl__restore_list namespaces, users, tokens;
+    struct kl__restore_list revocations; /* the revoked sessions, if the whole database is restored */
     /* Accounts that the restore creates; maps each user to its token_epoch in the backup plus 1. */
     struct kl_map new_accounts;
     uint32_t records_file; /* number of the user records file; 0 if there is none */

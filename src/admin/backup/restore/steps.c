@@ -10,6 +10,7 @@
 #include "admin/backup/restore/replay.h"
 #include "admin/backup/schedule.h"
 #include "admin/backup/signing_secret.h"
+#include "auth/revoked.h"
 #include "base/format.h"
 #include "ddl/ddl.h"
 #include "ddl/index_repair.h"
@@ -72,6 +73,10 @@ static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition 
     }
     if (d->kind == KL__BACKUP_ORIGIN) {
         return kl__restore_list_add(run, &run->origins, d->name, d->record, err);
+    }
+    if (d->kind == KL__BACKUP_REVOCATION) {
+        KL_TRY(kl_revocation_check(d->name, d->record, err));
+        return run->is_whole ? kl__restore_list_add(run, &run->revocations, d->name, d->record, err) : KL_OK;
     }
     if (d->kind == KL__BACKUP_USER_RECORDS) {
         run->records_file = d->file;
@@ -219,6 +224,10 @@ static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
         for (uint32_t k = 0; kl_table_is_stored(t) && k <= t->n_indexes; k++) {
             kl__cleanup_record(c->batch, t->id + k);
         }
+    }
+    /* The sessions are revoked before their accounts exist. That is also correct if the restore fails. */
+    for (size_t i = 0; i < run->revocations.n; i++) {
+        kl_revocation_put(c->batch, run->revocations.items[i].name, run->revocations.items[i].record);
     }
     pause_in_place(run, c->batch, kl_catalog_draft(catalog));
     kl__restore_mark(run, c->batch, LOAD_PART, false);
@@ -481,6 +490,7 @@ void kl__restore_deinit(struct kl__restore_run *run) {
     free(run->namespaces.items);
     free(run->users.items);
     free(run->tokens.items);
+    free(run->revocations.items);
     free(run->key_lists.items);
     kl__backup_keys_deinit(&run->keys);
     kl_map_deinit(&run->key_list_bytes);
