@@ -7,7 +7,7 @@ import { findLeader, startCluster } from '../lib/cluster.js';
 import { copyByBackup, copyByDump } from '../lib/copies.js';
 import { addGroup, type Sharded, startGroups, stopGroups } from '../lib/groups.js';
 import { shardOf } from '../lib/moves.js';
-import { SAMPLES, USERS } from '../lib/objects.js';
+import { createSamplesOf, readSamples, SAMPLES, type State, USERS } from '../lib/objects.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
@@ -20,30 +20,9 @@ const KINDS = namesIn('src/system/pg_catalog/objects.def', /^[A-Z]+\((\w+)/gm);
 const DUMPED = namesIn('src/system/pg_catalog/objects.def', /^(?!OMITTED)[A-Z]+\((\w+)/gm);
 
 const config = { 'storage.credentials_secret': 'secret of this test'.repeat(2) };
-type State = Record<string, string[]>;
-
-async function readSamples(server: Server, kinds: string[]): Promise<State> {
-  const users = await Promise.all(USERS.map((user) => server.login(user)));
-  const state: State = {};
-  for (const kind of kinds) {
-    state[kind] = [];
-    for (const action of SAMPLES[kind].read) {
-      for (const client of typeof action === 'string' ? [server.root()] : users) {
-        const result = await (typeof action === 'string' ? client.rows(action) : action(client, server));
-        const rows = [result].flat().filter(Boolean);
-        assert.ok(rows.length > 0, `${client.user} does not see the sample of ${kind}`);
-        state[kind].push(...rows.map((row) => `${client.user}: ${JSON.stringify(row)}`).sort());
-      }
-    }
-  }
-  return state;
-}
 
 async function createSamples(server: Server): Promise<State> {
-  const users = await Promise.all(USERS.map((user) => server.createUser(user)));
-  for (const action of Object.values(SAMPLES).flatMap((sample) => sample.create)) {
-    await (typeof action === 'string' ? server.root().all(action) : Promise.all(users.map((u) => action(u, server))));
-  }
+  await createSamplesOf(server, Object.keys(SAMPLES));
   return await readSamples(server, KINDS);
 }
 

@@ -265,3 +265,31 @@ export const SAMPLES: Record<string, Sample> = {
     read: ['SELECT name, path, every, keep FROM system.backup_schedules'],
   },
 };
+
+/** Creates the users, and the samples of these kinds. */
+export async function createSamplesOf(server: Server, kinds: string[]): Promise<void> {
+  const users = await Promise.all(USERS.map((user) => server.createUser(user)));
+  for (const action of kinds.flatMap((kind) => SAMPLES[kind].create)) {
+    await (typeof action === 'string' ? server.root().all(action) : Promise.all(users.map((u) => action(u, server))));
+  }
+}
+
+export type State = Record<string, string[]>;
+
+/** Returns the results of the samples' `read` actions, by kind. */
+export async function readSamples(server: Server, kinds: string[]): Promise<State> {
+  const users = await Promise.all(USERS.map((user) => server.login(user)));
+  const state: State = {};
+  for (const kind of kinds) {
+    state[kind] = [];
+    for (const action of SAMPLES[kind].read) {
+      for (const client of typeof action === 'string' ? [server.root()] : users) {
+        const result = await (typeof action === 'string' ? client.rows(action) : action(client, server));
+        const rows = [result].flat().filter(Boolean);
+        assert.ok(rows.length > 0, `${client.user} does not see the sample of ${kind}`);
+        state[kind].push(...rows.map((row) => `${client.user}: ${JSON.stringify(row)}`).sort());
+      }
+    }
+  }
+  return state;
+}
