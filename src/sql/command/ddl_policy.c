@@ -27,7 +27,7 @@ static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
 }
 
 /* FORCE ROW LEVEL SECURITY also restricts schema changes, because their errors can quote rows regardless of the
- * policies. */
+ * policies. USAGE is checked here because a statement can also reach t through an index, a sequence or a type. */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
     const struct kl_session *s = p->ctx->session;
     enum kl_rc rc = kl_auth_may_alter(KL_MIN(s->role, kl_auth_role_for_table(s, t)), t, p->err);
@@ -40,7 +40,7 @@ enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
             t->name);
         kl_err_hint(p->err, "Run the statement with the role dba or system.");
     }
-    return rc;
+    return rc == KL_OK ? kl_auth_need_usage(s, p->ctx->cat, kl_slice_str(t->ns), p->err) : rc;
 }
 
 enum kl_rc kl_sql__may_replace_values(struct kl_parser *p, const struct kl_table *t) {

@@ -1,4 +1,5 @@
 /* Parses CREATE, ALTER and DROP TYPE, and the name of an enum or domain as a column's type. */
+#include "auth/privilege.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/command/name_case.h"
@@ -26,6 +27,7 @@ enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind k
     p->plan->if_exists = op == KL_TYPE_OP_DROP && kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_qualified(p, op == KL_TYPE_OP_CREATE, &name));
     KL_TRY(kl_auth_may_use_namespace(role, name.ns, p->err));
+    KL_TRY(op == KL_TYPE_OP_CREATE ? KL_OK : kl_auth_need_usage(p->ctx->session, p->ctx->cat, name.ns, p->err));
     *x = (struct kl_type_change){.op = op, .ns = name.ns, .name = name.name};
     p->plan->type_change = x;
     const struct kl_user_type *e = kl_cat_user_type(p->ctx->cat, name.ns, name.name);
