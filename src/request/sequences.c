@@ -221,6 +221,8 @@ static enum kl_rc change_counter(struct kl__run *r, const struct kl_cat *cat, st
     struct kl_batch *own = NULL;
     if (c->op == KL_SETVAL) {
         KL_TRY(kl_agent_reject(c->session, "setval(), which cannot be undone,", err));
+    } else if (kl_table_is_shared(t)) {
+        KL_TRY(kl_agent_require_scope(c->session, KL_AGENT_WRITE_SHARED, "nextval() on a shared sequence", err));
     } else {
         KL_TRY(kl_agent_require_scope(c->session, KL_AGENT_WRITE, "nextval()", err));
     }
