@@ -9,18 +9,27 @@
 // A new kind of statement or a new route fails this test until it has a probe below. A new operation also needs a row
 // in SECURITY.md.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { after, before } from 'node:test';
 import { Streams } from '../lib/durable.js';
 import { reference, storedName, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
-import { eventually } from '../lib/random.js';
+import {
+  assertPlanKinds,
+  jobsFinished,
+  KINDS,
+  type Login,
+  type Outcome,
+  type Request,
+  ROUTES,
+  send,
+  source,
+  titleOf,
+} from '../lib/probes.js';
 import { makeStorageDir, Server } from '../lib/server.js';
 import { clientOf, authOk } from '../lib/signup.js';
 import { test } from '../lib/test.js';
-import { fieldsOf, PASSWORD, query, Wire, type WireError } from '../lib/wire.js';
-import { Socket } from '../lib/ws.js';
+import { PASSWORD } from '../lib/wire.js';
 
 // The callers, in the order of the columns in SECURITY.md.
 const RESTRICTED = [
@@ -36,14 +45,8 @@ type Caller = (typeof CALLERS)[number];
 
 // A probe is one statement or request that every caller attempts. In its strings, {n} is a name that is unique to the
 // caller, and {me} is the caller's user ID. Other names in braces are keys of World.ids.
-interface Probe {
-  kind?: string; // expected plan kind, without the KL_PLAN_ prefix; checked against the server's log
-  sql?: string;
-  route?: [method: string, path: string, body?: unknown];
-  subscribe?: string; // query to subscribe to over a WebSocket
-  wire?: string; // statements to send over the PostgreSQL protocol
+interface Probe extends Request {
   setup?: string; // SQL that runs as root before each caller's attempt
-  topic?: Record<string, unknown>; // arguments that request the same operation from the MCP tool `topic`
   rejects?: RegExp; // an error that also counts as a rejection, in addition to a permission error
   fails?: RegExp; // an error that a permitted caller may receive
   entitled?: Caller; // a caller in RESTRICTED who may nevertheless access the victim's data in this case
@@ -397,9 +400,6 @@ const ROUTES_WITHOUT_PROBE = new RegExp(
     '|(auth|rest|realtime|storage)/v1/|v1/api/(auth/|split$|healthcheck$|cluster/health$))',
 );
 
-const source = (path: string) => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
-const KINDS = [...source('api/statements.def').matchAll(/^KL_STATEMENT\((\w+)/gm)].map((m) => m[1]);
-
 /** Returns the permitted callers for each operation of the table in SECURITY.md. */
 function readPermissions(): Map<string, Caller[]> {
   const table = /^\| Operation \|.*\n(\|.*\n)+/m.exec(source('SECURITY.md'))![0];
@@ -422,18 +422,12 @@ function readPermissions(): Map<string, Caller[]> {
 }
 const permissions = readPermissions();
 
-interface Outcome {
-  error?: string; // the error code, or the HTTP status of a route
-  text: string;
-  requestId?: string | null;
-}
-
 /** One server, with the victim's data and a login for each caller. */
 class World {
   server!: Server;
   root!: Client;
   readonly ids: Record<string, string> = {};
-  readonly logins = {} as Record<Caller, { user: string; token: string; client?: Client; agent?: Agent }>;
+  readonly logins = {} as Record<Caller, Login & { user: string }>;
 
   async start(canary: string, rows: number): Promise<void> {
     // Trust the forwarded client address, so that the test's requests count as remote. Local requests could read
@@ -496,7 +490,7 @@ class World {
     const change = await agent.write(`UPDATE app.notes SET secret = '${canary}' || '.' WHERE id = 1`, canary);
     await this.root.ok('STORAGE FLUSH TABLE app.archive');
     await victim.ok('EXPORT USER DATA');
-    await this.jobsFinished();
+    await jobsFinished(this.root);
     Object.assign(this.ids, {
       file: `${file.sub}/${storedName(file)}`,
       change: change.change_id,
@@ -517,22 +511,13 @@ class World {
       dba: await this.server.createUser('dora', 'dba'),
     };
     for (const [caller, client] of Object.entries(clients)) {
-      this.logins[caller as Caller] = { user: client.user, token: client.token, client };
+      this.logins[caller as Caller] = { user: client.user, token: client.token };
     }
     for (const owner of ['user', 'bound service', 'dba'] as const) {
       const scopes = `read, write:shared, topic${owner === 'dba' ? ', define' : ''}`;
       const agent = await Agent.create(clients[owner], 'assistant', `SCOPE = '${scopes}'`);
       this.logins[`agent of a ${owner}`] = { user: clients[owner].user, token: agent.secret, agent };
     }
-  }
-
-  async jobsFinished(): Promise<void> {
-    await eventually(async () =>
-      assert.deepEqual(
-        await this.root.rows("SELECT job_id FROM system.jobs WHERE lower(status) IN ('queued', 'running')"),
-        [],
-      ),
-    );
   }
 
   /** Returns all of the victim's data as a JSON string. */
@@ -552,91 +537,13 @@ class World {
   }
 
   async attempt(caller: Caller, probe: Probe, name: string): Promise<Outcome> {
-    const { user, token, client, agent } = this.logins[caller];
-    const ids: Record<string, string> = { ...this.ids, n: name, me: user };
+    const login = this.logins[caller];
+    const ids: Record<string, string> = { ...this.ids, n: name, me: login.user };
     const expand = (text: string) => text.replace(/\{(\w+)\}/g, (_, id: string) => ids[id]);
     if (probe.setup) {
       await this.root.all(expand(probe.setup));
     }
-    if (probe.route) {
-      const [method, path, body] = probe.route;
-      const bodyText = typeof body === 'string' ? body : JSON.stringify(body);
-      const reply = await fetch(this.server.url + expand(path), {
-        method,
-        body: body === undefined ? undefined : expand(bodyText),
-        headers: {
-          authorization: `Bearer ${token}`,
-          'content-type': 'application/json',
-          'x-forwarded-for': '192.0.2.1',
-        },
-      });
-      return {
-        error: reply.ok ? undefined : String(reply.status),
-        text: await reply.text(),
-        requestId: reply.headers.get('x-request-id'),
-      };
-    }
-    if (probe.subscribe) {
-      return await this.subscribe(token, expand(probe.subscribe));
-    }
-    if (probe.wire) {
-      return await this.sendOverWire(token, expand(probe.wire));
-    }
-    if (agent) {
-      const topicArguments = probe.topic && JSON.parse(expand(JSON.stringify(probe.topic)));
-      return await this.callTool(agent, expand(probe.sql!), topicArguments);
-    }
-    const reply = await client!.sql(expand(probe.sql!));
-    return {
-      error: reply.error?.code,
-      text: JSON.stringify([reply.results, reply.error]),
-      requestId: reply.headers.get('x-request-id'),
-    };
-  }
-
-  /**
-   * Sends the statements to the MCP tool `write`. If its response recommends the tool `define`, calls that next;
-   * otherwise calls the tool `topic` if `topicArguments` is set.
-   */
-  private async callTool(agent: Agent, text: string, topicArguments?: Record<string, unknown>): Promise<Outcome> {
-    const statements = text
-      .split('; ')
-      .filter((s) => s !== 'BEGIN' && s !== 'COMMIT')
-      .map((s) => ({ sql: s }));
-    let { structured } = await agent.call('write', { statements, reason: 'a test' });
-    if (structured.note.includes('use the define tool')) {
-      ({ structured } = await agent.call('define', { sql: text }));
-    } else if (topicArguments) {
-      ({ structured } = await agent.call('topic', topicArguments));
-    }
-    return { error: structured.error, text: JSON.stringify(structured) };
-  }
-
-  private async sendOverWire(token: string, text: string): Promise<Outcome> {
-    let wire: Wire;
-    try {
-      wire = await Wire.connect(this.server, { user: 'token', password: token });
-    } catch (e) {
-      return { error: (e as WireError).fields.C, text: String(e) };
-    }
-    wire.send(query(text));
-    const messages = await wire.until();
-    wire.close();
-    const error = messages.find((m) => m.letter === 'E');
-    return { error: error && fieldsOf(error).C, text: messages.map((m) => m.body).join() };
-  }
-
-  private async subscribe(token: string, text: string): Promise<Outcome> {
-    const socket = await Socket.open({ url: this.server.url, token } as Client, { header: false });
-    socket.send({ type: 'authenticate', method: 'jwt', token });
-    let last = await socket.find((m) => m.type.startsWith('auth_'));
-    if (last.type === 'auth_success') {
-      socket.subscribe('s', text, {});
-      last = await socket.find((m) => m.type === 'error' || m.type === 'initial_data_batch');
-    }
-    await socket.close();
-    const error = last.type === 'auth_error' ? '403' : (last.code as string | undefined);
-    return { error, text: JSON.stringify(last) };
+    return await send(this.server, login, probe, expand);
   }
 
   /** Removes what differs between any two servers: times, generated ids and secrets. */
@@ -650,7 +557,6 @@ class World {
 
 const worlds = [new World(), new World()];
 const probes = Object.entries(PROBES).flatMap(([operation, list]) => list.map((probe) => ({ operation, ...probe })));
-const titleOf = (probe: Probe) => probe.sql ?? probe.subscribe ?? probe.wire ?? probe.route!.slice(0, 2).join(' ');
 const nameOf = (probe: (typeof probes)[number], caller: Caller) =>
   `x${probes.indexOf(probe)}_${CALLERS.indexOf(caller)}`;
 
@@ -672,10 +578,8 @@ function checkPermission(probe: (typeof probes)[number], caller: Caller, { error
 test('every statement kind, route and documented operation has a probe', () => {
   assert.deepEqual([...new Set(probes.flatMap((probe) => probe.kind ?? []))].sort(), [...KINDS].sort());
   assert.deepEqual(Object.keys(PROBES), [...permissions.keys()]);
-  const routes = [...source('src/net/routes.c').matchAll(/^ {4}\{"(\/[^"]*)", [A-Z]/gm)].map((m) => m[1]);
-  assert.ok(routes.includes('/metrics'));
   assert.deepEqual(
-    routes.filter(
+    ROUTES.filter(
       (path) => !ROUTES_WITHOUT_PROBE.test(path) && !probes.some((probe) => probe.route?.[1].startsWith(path)),
     ),
     [],
@@ -743,13 +647,5 @@ test('service and dba have the documented privileges, and each probe has its dec
     }
   }
   assert.ok(problems.length === 0, problems.join('\n'));
-  await eventually(() => {
-    const log = readFileSync(world.server.logFile, 'utf8');
-    const lines = log.matchAll(/request (\S+): statement \d+ has plan kind (\d+)/g);
-    const bound = new Set([...lines].map(([, id, kind]) => `${id} ${KINDS[Number(kind)]}`));
-    assert.deepEqual(
-      expectedLines.filter((line) => !bound.has(line.split(' ', 2).join(' '))),
-      [],
-    );
-  });
+  await assertPlanKinds(world.server, expectedLines);
 });
