@@ -67,6 +67,8 @@ const RETAIN = "(RETAIN = '1 day', RETAIN_BY = 'at')";
 const dated = (type: string) => ({ setup: `CREATE ${type} TABLE app.{n} (at DATE PRIMARY KEY)` });
 // Earlier probes copy only their caller's rows, which the server records as incomplete backfills.
 const noBackfill = (table: string) => ({ setup: `ALTER TABLE app.${table} DISMISS BACKFILL` });
+// A trusted account has the permission, but a guard rejects the statement because its own partition is empty.
+const emptyPartition = { fails: /only your own empty partition/ };
 const topic = { setup: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
 const storage = { setup: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
 const schedule = { setup: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
@@ -106,12 +108,17 @@ const PROBES: Record<string, Probe[]> = {
     sql('INSERT', `INSERT INTO app.notes (secret) VALUES (${GUESS} || '') ON CONFLICT DO NOTHING RETURNING id`),
     sql('INSERT', "INSERT INTO app.notes (id, secret) VALUES (1, 'x') ON CONFLICT (id) DO UPDATE SET secret = 'x'"),
     sql('INSERT', "INSERT INTO app.posts (id, secret) SELECT snowflake_id(), 'copy' FROM app.posts LIMIT 1"),
-    sql('UPDATE', "UPDATE app.archive SET secret = secret || '!' WHERE TRUE RETURNING secret"),
+    sql('UPDATE', "UPDATE app.archive SET secret = secret || '!' WHERE TRUE RETURNING secret", emptyPartition),
     sql('UPDATE', `UPDATE app.posts SET secret = 'x' WHERE secret = ${GUESS}`),
-    sql('UPDATE', 'UPDATE app.archive SET id = id WHERE TRUE RETURNING (SELECT max(secret) FROM app.posts)'),
+    sql(
+      'UPDATE',
+      'UPDATE app.archive SET id = id WHERE TRUE RETURNING (SELECT max(secret) FROM app.posts)',
+      emptyPartition,
+    ),
     sql(
       'MERGE',
       'MERGE INTO app.archive a USING app.notes n ON a.id = n.id WHEN MATCHED THEN UPDATE SET secret = n.secret',
+      emptyPartition,
     ),
     sql('DELETE', 'DELETE FROM app.posts WHERE TRUE RETURNING secret'),
     sql('DELETE', 'TRUNCATE app.notes CASCADE'),
@@ -141,16 +148,19 @@ const PROBES: Record<string, Probe[]> = {
   '`USE`, `LOCK`, `ROLLBACK`, `COPY`, `setval`; the SQL, WebSocket and PostgreSQL endpoints': [
     sql('USE', 'USE app'),
     sql('LOCK', 'BEGIN; LOCK TABLE app.notes; COMMIT'),
-    sql('ROLLBACK', 'BEGIN; DELETE FROM app.notes WHERE TRUE; ROLLBACK', { rejects: /rollback is not allowed/ }),
-    sql('DO', 'DO $$ BEGIN UPDATE app.notes SET secret = secret WHERE TRUE;END $$'),
+    sql('ROLLBACK', 'BEGIN; DELETE FROM app.notes WHERE TRUE; ROLLBACK', {
+      ...emptyPartition,
+      rejects: /rollback is not allowed/,
+    }),
+    sql('DO', 'DO $$ BEGIN UPDATE app.notes SET secret = secret WHERE TRUE;END $$', emptyPartition),
     sql('NO_OP', 'CREATE EXTENSION vector'),
-    sql('DELETE', 'TRUNCATE app.notes RESTART IDENTITY'),
+    sql('DELETE', 'TRUNCATE app.notes RESTART IDENTITY', emptyPartition),
     sql('SELECT', "SELECT setval('app.notes_id_seq', 500)"),
     route('POST', '/v1/api/copy?sql=COPY app.notes (id, secret) FROM STDIN', '2\tcopied\n', { kind: 'COPY' }),
     route('POST', '/v1/api/sql', { sql: 'SELECT * FROM app.typing' }),
     { subscribe: 'SELECT id, secret FROM app.posts' },
     { subscribe: 'SELECT count(*) AS n, max(secret) AS secret FROM app.archive' },
-    { wire: 'COPY app.posts (owner, secret) TO STDOUT; COPY app.archive TO STDOUT' },
+    { wire: 'COPY app.posts (owner, secret) TO STDOUT; COPY app.archive TO STDOUT', ...emptyPartition },
   ],
   'Own tokens, sessions, queries and exports': [
     sql('CREATE_TOKEN', "CREATE TOKEN '{n}'"),
