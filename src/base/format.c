@@ -17,8 +17,8 @@
  *          retention, the publisher of a message, keys of over 1,024 bytes, the table section IGNORES_HISTORY, the
  *          other tables of a change record, the guest key and the adopted databases in a manifest, the token keys of a
  *          guest, the mark of a stopped scheduled job, refusals in idempotency records and peer requests, segments with
- *          the PLAIN encoding, TRUNCATE triggers, NUMERIC columns with a modifier, and the summary of a
- *          partition's unread messages */
+ *          the PLAIN encoding, TRUNCATE triggers, NUMERIC columns with a modifier, the summary of a
+ *          partition's unread messages, and the revoked sessions and paused schedules in a backup */
 #include "base/format.h"
 
 #include <stdatomic.h>

@@ -18,16 +18,21 @@ static enum kl_rc check_group(
     bool named = plan->kind == KL_PLAN_CONSUME || plan->kind == KL_PLAN_ACK || plan->kind == KL_PLAN_NACK;
     *ret_acts_for = KL_SLICE_NONE;
     KL_TRY(kl__topic_may_use(r->engine, r->ctx.session, plan->topic->ns, plan->topic->name, err));
-    if (plan->kind == KL_PLAN_PUBLISH) {
-        struct kl_topic *t;
-        KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &t, err));
-        enum kl_rc rc = kl__topic_may_publish(r->engine, r->ctx.session, t, err);
-        kl_topic_unref(t);
-        return rc;
+    if (named) {
+        KL_TRY(
+            kl__topic_may_consume(r->engine, r->ctx.session, plan->topic->group, r->request->arena, ret_acts_for, err));
     }
-    return named ? kl__topic_may_consume(
-                       r->engine, r->ctx.session, plan->topic->group, r->request->arena, ret_acts_for, err)
-                 : KL_OK;
+    if (plan->kind != KL_PLAN_PUBLISH && plan->kind != KL_PLAN_ACK) {
+        return KL_OK;
+    }
+
+    struct kl_topic *t;
+    const struct kl__consumer by = {r->ctx.session->role, *ret_acts_for};
+    KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &t, err));
+    enum kl_rc rc = plan->kind == KL_PLAN_ACK ? kl__topic_check_acknowledger(r->engine, t, by, err)
+                                              : kl__topic_may_publish(r->engine, r->ctx.session, t, err);
+    kl_topic_unref(t);
+    return rc;
 }
 
 /* ---- CONSUME, which runs in the query pool ---- */

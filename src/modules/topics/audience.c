@@ -110,29 +110,44 @@ static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct 
     return rc;
 }
 
+/* Fails with the reason for which the consumer may not read the source `t`. Accepts NULL, which means that it may. */
+static enum kl_rc reject_source(const struct kl_cat *cat, const struct kl_topic *topic,
+    const struct kl_session *consumer, const struct kl_table *t, struct kl_err *err) {
+    if (t == NULL) {
+        return KL_OK;
+    }
+    if (kl_auth_role_for_table(consumer, t) == consumer->role) {
+        KL_TRY(kl_auth_need_select(&service_role, cat, t, err));
+        return kl_sql_need_force_choice(cat, consumer, t, err);
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for topic %s: it receives rows of %s, which %s",
+        topic->qualified.ptr, t->qualified.ptr,
+        t->n_policies > 0 ? "has policies that apply to this account" : "is shared by all tenants");
+    kl_err_hint(err, "Subscribe to the table, or consume as %s.",
+        t->options.force_row_security ? "a dba" : "a service account without FOR");
+    return KL_E_PERMISSION_DENIED;
+}
+
 enum kl_rc kl__topic_check_sources(
     struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err) {
     if (kl_role_is_admin(by.role)) {
         return KL_OK;
     }
     const struct kl_session consumer = session_of(by);
-    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
     const struct kl_table *t;
-    enum kl_rc rc = find_upstream_policy_source(e, cat, topic, &consumer, &t, err);
-    if (t != NULL && kl_auth_role_for_table(&consumer, t) == consumer.role) {
-        rc = kl_auth_need_select(&service_role, cat, t, err);
-        if (rc == KL_OK) {
-            rc = kl_sql_need_force_choice(cat, &consumer, t, err);
-        }
-    } else if (t != NULL) {
-        rc = kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for topic %s: it receives rows of %s, which %s",
-            topic->qualified.ptr, t->qualified.ptr,
-            t->n_policies > 0 ? "has policies that apply to this account" : "is shared by all tenants");
-        kl_err_hint(err, "Subscribe to the table, or consume as %s.",
-            t->options.force_row_security ? "a dba" : "a service account without FOR");
+    KL_TRY(find_upstream_policy_source(e, cat, topic, &consumer, &t, err));
+    return reject_source(cat, topic, &consumer, t, err);
+}
+
+enum kl_rc kl__topic_check_acknowledger(
+    struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err) {
+    const struct kl_session consumer = session_of(by);
+    if (kl_role_is_admin(by.role) || !consumer.acts_for_all) { /* a bound account can use only its own groups */
+        return KL_OK;
     }
-    kl_cat_release(cat);
-    return rc;
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    return reject_source(cat, topic, &consumer, find_policy_source(cat, topic, &consumer), err);
 }
 
 /* ---- recording the audience of a dropped table ---- */

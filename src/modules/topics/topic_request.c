@@ -362,15 +362,15 @@ static void op_in_pool(struct kl_task *t) {
 }
 
 static enum kl_rc check_group(struct topic_run *r) {
-    struct kl_arena arena;
-    struct kl_slice acts_for;
+    struct kl_topic_request *x = r->request;
+    if (x->action == KL_TOPIC_DO_PUBLISH) {
+        return KL_OK;
+    }
+    struct kl__consumer by = {.role = x->session->role};
+    kl_auto_arena arena;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = r->request->action == KL_TOPIC_DO_PUBLISH
-                        ? KL_OK
-                        : kl__topic_may_consume(
-                              r->engine, r->request->session, r->request->group, &arena, &acts_for, &r->request->err);
-    kl_arena_deinit(&arena);
-    return rc;
+    KL_TRY(kl__topic_may_consume(r->engine, x->session, x->group, &arena, &by.acts_for, &x->err));
+    return x->action == KL_TOPIC_DO_ACK ? kl__topic_check_acknowledger(r->engine, r->topic, by, &x->err) : KL_OK;
 }
 
 /* Fills r->op with the publish or acknowledge operation that the request describes. */

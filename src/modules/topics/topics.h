@@ -57,6 +57,10 @@ struct kl__consumer {
  * the dead-letter topic. Blocks, so call it in the query pool. */
 enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__consumer by, kl_visit_message *visit,
     void *ctx, struct kl_err *err);
+/* Rejects an ACK by a consumer who may not read a source of the topic (audience.c). Reads only the catalog, so it does
+ * not follow the dead letters of connectors. Any thread. */
+enum kl_rc kl__topic_check_acknowledger(
+    struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err);
 
 /* Commits a single topic operation and waits for the commit. */
 enum kl_rc kl__topic_commit_wait(struct kl_engine *e, const struct kl_topic_op *op, struct kl_err *err);

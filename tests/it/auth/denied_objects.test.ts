@@ -357,7 +357,7 @@ async function assertDenied(list: Caller[]): Promise<void> {
   const problems: string[] = [];
   async function probeAs(caller: Caller): Promise<void> {
     const closedProtocols = new Set<string | undefined>();
-    for (const probe of PROBES.filter(({ exempts }) => exempts !== caller)) {
+    for (const probe of PROBES) {
       const all = targets.filter((vault) => isTarget(vault, caller) && vault.has(probe));
       // One vault suffices if the caller's role alone decides, or if the probe names none.
       const isDecidedByRole = PRIVILEGED_KINDS.includes(probe.kind!) && !['service', 'agent of a dba'].includes(caller);

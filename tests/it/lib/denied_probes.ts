@@ -10,8 +10,6 @@ export interface Probe extends Request {
   effect: 'reads' | 'changes' | 'succeeds';
   /** The error of a permitted caller, if the probe cannot succeed on the test's server. */
   fails?: RegExp;
-  /** A caller who does not send the probe, because of a known defect. */
-  exempts?: string;
 }
 
 const withEffect = (effect: Probe['effect'], requests: Omit<Probe, 'effect'>[]) =>
@@ -194,8 +192,7 @@ const CHANGES = withEffect('changes', [
   sql('PUBLISH', "PUBLISH TO {feed} VALUE 'forged'", { action: 'send', topic: '{feed}', value: 'forged' }),
   topics('publish', { topic_id: '{feed}', value: 'forged' }),
   sql('ACK', "ACK {ns}.feed GROUP 'workers' OFFSET 0"),
-  // Known defect: an unbound service can acknowledge a message that it cannot consume, unless a consumer holds it.
-  { ...sql('ACK', "ACK {ns}.feed GROUP 'idle' OFFSET 0"), exempts: 'service' },
+  sql('ACK', "ACK {ns}.feed GROUP 'idle' OFFSET 0"),
   sql('ALTER_TOPIC', "ALTER TOPIC {ns}.feed SET GROUP 'workers' LATEST"),
   sql('CLEAR_TOPIC', 'CLEAR TOPIC {ns}.feed'),
   sql(
