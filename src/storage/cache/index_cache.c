@@ -19,9 +19,9 @@
 #include <stdlib.h>
 
 #define PAGE_ENTRIES 128
-#define BUILT_ENTRIES 112  /* number of entries in a newly built page */
-#define PRUNE_THRESHOLD 16 /* number of dead entries in a page that triggers pruning */
-#define KEYS_FIRST_BYTES ((size_t)2 << 10)
+#define BUILT_ENTRIES 112                  /* number of entries in a newly built page */
+#define PRUNE_THRESHOLD 16                 /* number of dead entries in a page that triggers pruning */
+#define KEYS_FIRST_BYTES ((size_t)2 << 10) /* unless the first key is longer */
 #define KEYS_MAX_BYTES ((size_t)256 << 10)
 /* time that a statement has between taking its snapshot and opening the index, before dead entries that it needs may be
  * removed */
@@ -364,6 +364,7 @@ static bool encode_entry(struct encoder *k, struct kl_slice row, int64_t seq, st
 static bool store_key(struct kl__cached_index *x, struct entry *e) {
     if (x->keys == NULL || x->keys->cap - x->keys->used < e->key_len) {
         size_t cap = x->keys != NULL ? KL_MIN(2 * x->keys->cap, KEYS_MAX_BYTES) : KEYS_FIRST_BYTES;
+        cap = KL_MAX(cap, (size_t)e->key_len);
         if (!charge_index(x, sizeof(struct keys) + cap)) {
             return false;
         }
