@@ -123,7 +123,8 @@ static bool is_final_refusal(const struct kl_net__request *r) {
     const bool is_temporary = kl_rc_retryable(rc) || status == 401 || status == 429 || status > 500 ||
                               (rc == KL_E_QUOTA && x->err.argument > 0 && x->err.argument <= wait_s);
     return uses_key && !is_temporary && rc != KL_E_KEY_REUSED && /* the key already has a record */
-           !s->may_lack_key;                                     /* the outcome is unknown */
+           rc != KL_E_CANCELLED && /* a disconnection cancels the request, and its client will retry */
+           !s->may_lack_key;       /* the outcome is unknown */
 }
 
 static void store_refusal(struct kl_net__request *r) { kl_engine_store_refusal(kl_net__engine(r), &r->exec); }

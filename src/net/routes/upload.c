@@ -47,7 +47,6 @@ struct kl_net__upload {
     struct kl_upload stored;
     /* Used only for SQL requests. */
     struct kl_msg_sql_request request;
-    struct kl_buf fingerprint; /* content that identifies an idempotent request: its SQL and the digests of its files */
 };
 
 static struct kl_engine *engine_of(const struct kl_net__upload *u) {
@@ -266,7 +265,6 @@ static void clean_up(struct kl_task *t) {
     kl_multipart_deinit(&u->parser);
     kl_buf_deinit(&u->piece);
     kl_buf_deinit(&u->text);
-    kl_buf_deinit(&u->fingerprint);
     to_loop(u, on_cleaned_up);
 }
 
@@ -384,13 +382,17 @@ enum sql_field { SQL, PARAMS, NAMESPACE_ID, JSON_STRINGS, REASON };
 
 /* Records the content that identifies this request for idempotency. It uses the digests of the files, because their
  * references differ on each attempt. */
-static void set_fingerprint(struct kl_net__upload *u) {
-    struct kl_exec *x = &u->http_request->exec;
-    kl_buf_slice(&u->fingerprint, u->request.sql);
+static enum kl_rc set_fingerprint(struct kl_net__upload *u, struct kl_err *err) {
+    struct kl_net__request *r = u->http_request;
+    kl_auto_buf fingerprint = {0};
+    kl_buf_slice(&fingerprint, u->request.sql);
     for (size_t i = 0; i < u->n_files; i++) {
-        kl_buf_append(&u->fingerprint, kl_staged_file(u->files[i].content)->sha256, KL_FILE_COLUMN_SHA_BYTES);
+        kl_buf_append(&fingerprint, kl_staged_file(u->files[i].content)->sha256, KL_FILE_COLUMN_SHA_BYTES);
     }
-    x->idempotency_content = kl_buf_view(&u->fingerprint);
+    r->exec.idempotency_content =
+        kl_arena_dup(&r->arena, kl_buf_view(&fingerprint)); /* a refusal outlives the upload */
+    KL_TRY_ALLOC(!fingerprint.failed && (fingerprint.len == 0 || r->exec.idempotency_content.ptr != NULL), err);
+    return KL_OK;
 }
 
 /* Reads the statement from the text parts. Implements kl_net__form_ops.choose_statement. */
@@ -413,7 +415,7 @@ static enum kl_rc read_sql(
     /* Storing the files binds the statement, so it is checked here. The engine receives the server's rewritten text. */
     KL_TRY(kl_user_statements_check_text(kl_net__engine(r), &r->session, request->sql, err));
     r->exec.is_server_sql = true;
-    set_fingerprint(u);
+    KL_TRY(set_fingerprint(u, err));
     upload->sql = request->sql;
     upload->params = request->params.vals;
     upload->n_params = request->params.n;

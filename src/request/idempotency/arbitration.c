@@ -18,6 +18,12 @@ struct fetch {
     struct kl_buf *out;
 };
 
+/* Accepts any record for an upload that has failed before its statement, because only its key is known. */
+static enum kl_rc check_digest(struct kl_slice stored, const uint8_t digest[KL__DIGEST_BYTES], struct kl_err *err) {
+    static const uint8_t unknown[KL__DIGEST_BYTES];
+    return memcmp(digest, unknown, sizeof(unknown)) == 0 ? KL_OK : kl__idempotency_check_digest(stored, digest, err);
+}
+
 /* Copies the record on the writer thread. If requested, replaces it unless it has a response or a refusal. */
 static enum kl_rc apply_fetch(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct fetch *f = KL_CONTAINER_OF(c, struct fetch, awaited.cmd);
@@ -28,7 +34,7 @@ static enum kl_rc apply_fetch(struct kl__cmd *c, struct kl__writer *w, struct kl
 
     bool exists = rc == KL_OK && kl__idempotency_decode(kl_buf_view(&w->value), &digest, &response);
     if (exists) {
-        KL_TRY(kl__idempotency_check_digest(digest, f->record.digest, &c->err));
+        KL_TRY(check_digest(digest, f->record.digest, &c->err));
         kl_buf_slice(f->out, kl_buf_view(&w->value));
     }
     if (f->replacement.len > 0 && (!exists || response.len == 0)) {
@@ -75,7 +81,7 @@ enum kl_rc kl__idempotency_use_record(struct kl__run *r, struct kl_slice record,
     if (record.len == 0 || !kl__idempotency_decode(record, &digest, &response)) {
         return KL_OK;
     }
-    KL_TRY(kl__idempotency_check_digest(digest, o->response.digest, err));
+    KL_TRY(check_digest(digest, o->response.digest, err));
     if (kl__idempotency_is_refusal(record)) {
         return kl__idempotency_fail_refused(response, err);
     }

@@ -109,7 +109,10 @@ void kl_engine_store_refusal(struct kl_engine *e, struct kl_exec *x) {
 
     struct kl__run r = {.engine = e, .request = x, .err = &x->err, .idempotency = &state};
     struct kl_err err = {0};
-    const enum kl_rc rc = store_refusal(&r, &err);
+    enum kl_rc rc = store_refusal(&r, &err);
+    if (rc == KL_E_UNCHANGED && ended == NULL) {
+        rc = kl__idempotency_fail_lost(&r, "this attempt has failed before it could be compared with that one", &err);
+    }
     if (rc != KL_OK) {
         x->err = err;
         x->rc = rc == KL_E_UNCHANGED ? kl__idempotency_after_failure(&r, rc) : rc;

@@ -1,11 +1,14 @@
 // Tests that an Idempotency-Key remembers a final refusal if the request has max_wait_s.
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { connect } from 'node:net';
 import { after, before } from 'node:test';
 import { startCluster } from '../lib/cluster.js';
 import { startGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { test } from '../lib/test.js';
 
 const SCHEMA = `CREATE USER TABLE mine (id INT PRIMARY KEY, photo FILE);
@@ -77,17 +80,50 @@ test('a refusal before the statement is bound is remembered too', async () => {
   assert.deepEqual(await ann.rows('SELECT * FROM later'), []);
 });
 
-test('an upload that is refused before its statement is remembered too', async () => {
-  async function upload() {
-    const body = new FormData();
-    body.set('sql', "INSERT INTO albums VALUES (1, FILE('a'))");
-    body.set('file:a', new Blob(['a']), 'a.txt');
-    const headers = { authorization: `Bearer ${ann.token}`, 'idempotency-key': 'upload' };
-    return (await fetch(`${server.url}/v1/api/sql?max_wait_s=60`, { method: 'POST', headers, body })).status;
-  }
-  assert.equal(await upload(), 400);
+function form(sql: string) {
+  const body = new FormData();
+  body.set('sql', sql);
+  body.set('file:a', new Blob(['a']), 'a.txt');
+  return body;
+}
+function upload(key: string, body: FormData) {
+  const headers = { authorization: `Bearer ${ann.token}`, 'idempotency-key': key };
+  return fetch(`${server.url}/v1/api/sql?max_wait_s=60`, { method: 'POST', headers, body });
+}
+
+test('an upload that fails before its statement has the outcome of its first attempt', async () => {
+  const insert = form("INSERT INTO albums VALUES (1, FILE('a'))");
+  assert.equal((await upload('upload', insert)).status, 400);
   await server.root().ok('CREATE USER TABLE albums (id INT PRIMARY KEY, photo FILE)');
-  assert.deepEqual([await upload(), await ann.rows('SELECT id FROM albums')], [400, []]);
+  assert.deepEqual([(await upload('upload', insert)).status, await ann.rows('SELECT id FROM albums')], [400, []]);
+
+  assert.equal((await upload('committed', insert)).status, 200);
+  await server.root().ok('ALTER TABLE albums RENAME TO photos');
+  assert.equal((await (await upload('committed', insert)).json()).error.committed, true);
+});
+
+test('a failed query in a multipart request is refused again', async () => {
+  const body = new FormData();
+  body.set('sql', `SELECT 1 / 0 -- ${'long '.repeat(60_000)}`);
+  for (let i = 0; i < 2; i++) assert.equal((await (await upload('query', body)).json()).error.sqlstate, '22012');
+});
+
+test('an upload that a disconnection has cut off can be sent again', async () => {
+  const insert = form("INSERT INTO mine VALUES (50, FILE('a'))");
+  const encoded = new Response(insert);
+  const [type, bytes] = [encoded.headers.get('content-type'), await encoded.text()];
+  const socket = connect(server.port, '127.0.0.1');
+  socket.end(`POST /v1/api/sql?max_wait_s=60 HTTP/1.1\r
+Host: localhost\r
+Authorization: Bearer ${ann.token}\r
+Idempotency-Key: cut\r
+Content-Type: ${type}\r
+Content-Length: ${bytes.length}\r
+\r
+${bytes.slice(0, -20)}`);
+  await once(socket.resume(), 'close');
+  await settle(server);
+  assert.equal((await upload('cut', insert)).status, 200);
 });
 
 test('a retry that is no longer allowed receives the response of the committed attempt', async () => {
