@@ -68,6 +68,12 @@ static struct kl_slice keys_of(const struct kl_user *u) {
     return quoted.len % KL_GUEST_KEY_LEN == 2 ? kl_slice(quoted.ptr + 1, quoted.len - 2) : KL_S("");
 }
 
+void kl_guest_keys_keep(const struct kl_user *current, struct kl_user *restored) {
+    if (can_have_keys(current) && can_have_keys(restored) && current->created_us == restored->created_us) {
+        restored->auth_data = current->auth_data;
+    }
+}
+
 enum kl_rc kl_guest_keys_add(struct kl_user *u, struct kl_slice key, struct kl_arena *arena, struct kl_err *err) {
     kl_auto_buf bytes = {0};
     if (key.len != KL_GUEST_KEY_LEN || !kl_hex_decode(&bytes, key)) {

@@ -19,6 +19,8 @@
 
 /* Makes `u` accept the refresh tokens of a public key, if it is a guest. Allocates the new auth_data in the arena. */
 enum kl_rc kl_guest_keys_add(struct kl_user *u, struct kl_slice key, struct kl_arena *arena, struct kl_err *err);
+/* Gives a restored guest the keys of its current account, so that a backup cannot bring back a removed one. */
+void kl_guest_keys_keep(const struct kl_user *current, struct kl_user *restored);
 /* Removes the user's keys in the batch, if there are any. */
 enum kl_rc kl_guest_keys_remove(struct kl_batch *b, struct kl_slice user, struct kl_err *err);
 

@@ -12,6 +12,7 @@
 #include "admin/backup/restore/replay.h"
 #include "admin/backup/schedule.h"
 #include "admin/backup/signing_secret.h"
+#include "auth/guest_keys.h"
 #include "auth/identity.h"
 #include "auth/password_account.h"
 #include "auth/self_deleted.h"
@@ -284,6 +285,7 @@ static enum kl_rc put_user(
             u.password_hash = old.password_hash;
         }
         keep_expulsion(&old, &u);
+        kl_guest_keys_keep(&old, &u);
         bool same = same_rights(&u, &old);
         if (!same || u.created_us != old.created_us || u.updated_us != old.updated_us) {
             kl__cursors_on_account_change(j->run.engine, u.id);

@@ -654,7 +654,7 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc == KL_OK && run->needs_scrub) {
         rc = kl__restore_scrub(run, err);
     }
-    if (rc == KL_OK && run->is_whole) {
+    if (rc == KL_OK && run->with_activity && run->user.len == 0 && run->shards.len == 0) { /* also on a resume */
         rc = kl__restore_resume_erasures(run, err);
     }
     if (rc == KL_OK && run->published) {
