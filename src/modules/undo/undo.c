@@ -204,8 +204,8 @@ static enum kl_rc check_omitted_tables(struct kl__undo *u, const struct kl__chan
                 "cannot undo change %lld: it also wrote table %s, and has no history of it", (long long)c->id,
                 table->qualified.ptr);
             kl_err_hint(u->err,
-                "Nothing was changed. Give that table HISTORY for later changes. If it is a log or a counter that an "
-                "undo may leave as it is, run ALTER TABLE %s SET (HISTORY = 'ignore').",
+                "Give that table HISTORY for later changes. If it is a log or a counter that UNDO may skip, run ALTER "
+                "TABLE %s SET (HISTORY = 'ignore').",
                 table->qualified.ptr);
             return KL_E_EXEC;
         }

@@ -5,6 +5,7 @@
  * the query pool, with provisional sequence numbers. Only the change records, which contain the commit time, are
  * written on the writer thread. */
 #include "base/format.h"
+#include "catalog/cron_tables.h"
 #include "storage/history/internal.h"
 
 #include <stdlib.h>
@@ -330,6 +331,12 @@ static enum kl_rc check_undoable(const struct kl__journal *j, const struct kl_ch
     return KL_E_TOO_LARGE;
 }
 
+/* Returns true if an undo may leave the table's rows as they are. The server's tables cannot have the option. */
+static bool is_exempt(const struct kl_table *t) {
+    return t->options.ignores_history || !kl_table_is_stored(t) || kl_table_has_accounts(t) || kl_table_is_cron(t) ||
+           kl_temporary_number(kl_slice_str(t->ns)) != 0;
+}
+
 /* Appends a table to the list unless it is there already, and returns its element. The list must have space for it. */
 static struct kl__other_table *add_other(struct kl__other_table *list, size_t *n, uint32_t id) {
     for (size_t i = *n; i-- > 0;) {
@@ -349,7 +356,7 @@ static enum kl_rc list_other_tables(struct kl__writer *w, struct kl_err *err) {
     kl_autofree struct kl__other_table *all = NULL;
     for (size_t i = w->earlier_changes; i < w->n_changes; i++) {
         const struct kl_table *t = w->changes[i].table;
-        if (kl_table_is_stored(t) && !t->options.ignores_history && kl_temporary_number(kl_slice_str(t->ns)) == 0) {
+        if (!is_exempt(t)) {
             KL_GROW(all, cap, n + 1);
             add_other(all, &n, t->id)->omitted_writes += !needs_history(j, t);
         }

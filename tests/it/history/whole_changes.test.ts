@@ -71,6 +71,14 @@ test("HISTORY = 'ignore' exempts the log that a trigger writes, also for earlier
   await ann.fail(`UNDO ${await change(ann, 'INSERT INTO logged.archive VALUES (3)')}`, undefined, /also wrote/);
 });
 
+test('scheduled jobs, which cannot have the option, are exempt', { singleGroup: 'wide transaction' }, async () => {
+  await createNotes(root, 'scheduled');
+  await root.ok('CREATE EXTENSION pg_cron');
+  const sql = "BEGIN; INSERT INTO scheduled.archive VALUES (1); SELECT cron.schedule('0 0 1 1 *', 'SELECT 1'); COMMIT";
+  await root.ok(`UNDO ${await change(root, sql)}`);
+  assert.deepEqual(await notes(root, 'scheduled'), []);
+});
+
 test('rows that a savepoint has rolled back do not prevent the undo', async () => {
   await createNotes(root, 'saved');
   const sql =
