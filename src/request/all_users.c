@@ -70,8 +70,13 @@ static enum kl_rc fail_unsupported(const char *feature, struct kl_err *err) {
 /* Rejects the forms of INSERT, UPDATE, DELETE and COPY FROM that cannot run over all users. */
 static enum kl_rc check_write(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
-    if (p->kind == KL_PLAN_COPY || p->truncate) {
-        return fail_unsupported(p->truncate ? "TRUNCATE" : "COPY FROM", err);
+    if (p->kind == KL_PLAN_COPY) {
+        return fail_unsupported("COPY FROM", err);
+    }
+    if (p->truncate) {
+        const enum kl_rc rc = fail_unsupported("TRUNCATE", err);
+        kl_err_hint(err, "Use DELETE ... WHERE TRUE.");
+        return rc;
     }
     if (s->bound.explain != KL_EXPLAIN_NONE) { /* the plan would describe only the caller's partition */
         return fail_unsupported("EXPLAIN of a write", err);

@@ -301,10 +301,18 @@ static bool is_definition(struct kl_slice sql) {
     return kl_slice_ieq_str(first.text, "create") || kl_slice_ieq_str(first.text, "alter");
 }
 
-/* Records a service account's DDL in its session, for migration/empty_partition.h. */
+/* Records a service account's DDL on a permanent object in its session, for migration/empty_partition.h. */
 static enum kl_rc note_ddl(const struct kl__stmt *s, struct kl_err *err) {
-    const bool is_ddl = kl_statement_has(s->bound.plan->kind, KL_STATEMENT_TXN_DDL);
-    return is_ddl && s->session.actor_role == KL_ROLE_SERVICE ? kl_session_mark_ddl(&s->session, err) : KL_OK;
+    const struct kl_plan *p = s->bound.plan;
+    if (s->session.actor_role != KL_ROLE_SERVICE || !kl_statement_has(p->kind, KL_STATEMENT_TXN_DDL) ||
+        p->kind == KL_PLAN_LOCK || p->kind == KL_PLAN_DO) {
+        return KL_OK;
+    }
+    struct kl_slice ns = p->table != NULL ? kl_slice_str(p->table->ns) : KL_S("");
+    if (p->kind == KL_PLAN_CREATE_TABLE || p->kind == KL_PLAN_CREATE_TABLE_AS) {
+        ns = p->create->ns;
+    }
+    return kl_temporary_number(ns) == 0 ? kl_session_mark_ddl(&s->session, err) : KL_OK;
 }
 
 /* Checks the restrictions on a plan that depend on the request. `policy_table` is the result of find_policy_table. */
@@ -498,6 +506,12 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
     }
     KL_TRY(kl_sql_bind(&ctx, sql->sql, sql->params, sql->n_params, arena, &s->bound, err));
     s->is_bound = true;
+    if (ctx.users == KL_USERS_NONE && kl_plan_is_dml(s->bound.plan) && kl_table_has_owners(s->bound.plan->table)) {
+        kl_fail(err, KL_E_UNSUPPORTED, "a function cannot write table %s over all users",
+            s->bound.plan->table->qualified.ptr);
+        kl_err_hint(err, "Send the write as a statement of its own, or choose one user with kalam.as_user.");
+        return KL_E_UNSUPPORTED;
+    }
 
     const struct kl_table *policy_table = find_policy_table(ctx.session, s->bound.plan);
     r->request->under_policy |= policy_table != NULL;

@@ -68,17 +68,22 @@ struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice t
     return missing ? name : KL_SLICE_NONE;
 }
 
+/* Appends a statement, which runs as `owner` unless that is NULL. */
+static void put_as_owner(const char *owner, struct kl_slice sql, struct kl_buf *out) {
+    if (owner == NULL) {
+        kl_buf_slice(out, sql);
+    } else {
+        kl_buf_puts(out, "EXECUTE AS USER ");
+        kl_text_to_sql(kl_slice_str(owner), out);
+        kl_buf_printf(out, " (%.*s)", KL_FMT(sql));
+    }
+}
+
 enum kl_rc kl_copy__query(struct kl_cli *cli, struct kl_cli_snapshot *snapshot, const char *owner, struct kl_slice sql,
     struct kl_reply *ret, struct kl_err *err) {
     struct kl_buf whole;
     kl_buf_init(&whole, 0);
-    if (owner == NULL) {
-        kl_buf_slice(&whole, sql);
-    } else {
-        kl_buf_puts(&whole, "EXECUTE AS USER ");
-        kl_text_to_sql(kl_slice_str(owner), &whole);
-        kl_buf_printf(&whole, " (%.*s)", KL_FMT(sql));
-    }
+    put_as_owner(owner, sql, &whole);
     kl_buf_puts(&whole, KL_CLI_COMPLETE);
     enum kl_rc rc = snapshot != NULL ? kl_cli__snapshot_query(snapshot, kl_buf_view(&whole), ret, err)
                                      : kl_cli__query(cli, kl_buf_view(&whole), ret, err);
@@ -121,9 +126,10 @@ void kl_copy__add_schema(struct kl_copy_columns *to, const json_t *schema) {
 enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_slice name, struct kl_copy_columns *to,
     bool *ret_found, struct kl_err *err) {
     struct kl_reply reply = {0};
-    char *sql = kl_xprintf("SELECT * FROM %.*s LIMIT 0", KL_FMT(name));
-    enum kl_rc rc = kl_copy__query(cli, NULL, owner, kl_slice_str(sql), &reply, err);
-    free(sql);
+    kl_autofree char *query = kl_xprintf("SELECT * FROM %.*s LIMIT 0", KL_FMT(name));
+    kl_auto_buf sql = {0};
+    put_as_owner(owner, kl_slice_str(query), &sql); /* not marked as an export, which an empty partition would fail */
+    enum kl_rc rc = kl_cli__query(cli, kl_buf_view(&sql), &reply, err);
     KL_TRY(rc);
     *ret_found = !reply.failed;
     bool is_undefined_table = reply.sqlstate != NULL && strcmp(reply.sqlstate, "42P01") == 0;

@@ -79,9 +79,11 @@ static enum kl_rc reject_others(const struct kl__run *r, const struct kl_plan *p
             has_connection ? "Set kalam.users to 'all' or 'own', or kalam.as_user to one user."
                            : "Add --all-users for the rows of all users, or --as NAME for those of one user.");
     } else {
-        kl_err_hint(err, "Use EXECUTE AS ALL USERS (%s) for all rows, or EXECUTE AS USER for those of one user.%s",
+        kl_err_hint(err,
+            "Outside any DO block or function, use EXECUTE AS ALL USERS (%s) for all rows, or EXECUTE AS USER for one "
+            "user's.%s",
             p->truncate ? "DELETE ... WHERE TRUE" : "...",
-            has_connection ? " SET kalam.users = 'own' allows the statement as it is." : "");
+            has_connection ? " A session can also set kalam.users to 'all' or 'own'." : "");
     }
     return KL_E_EXEC;
 }

@@ -2,6 +2,8 @@
 // Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { cleanEnv, cliBinary, Server } from '../lib/server.js';
@@ -41,6 +43,8 @@ test("an administrator's write without a whole key fails", async () => {
 
 test("a backend's write fails after DDL in its session, unless it has chosen its users", async () => {
   const db = await connect();
+  await db.rows('CREATE TEMP TABLE scratch (n INT); DROP TABLE scratch');
+  await db.rows('BEGIN; LOCK TABLE unused; DO $$ BEGIN DELETE FROM orders; END $$; COMMIT');
   for (const sql of writes) await db.rows(sql);
   await db.rows('CREATE TABLE IF NOT EXISTS unused (id INT)');
   for (const sql of writes) {
@@ -49,6 +53,8 @@ test("a backend's write fails after DDL in its session, unless it has chosen its
   }
   await db.rows("SET kalam.users = 'own'");
   for (const sql of writes) await db.rows(sql);
+  await db.rows("SET kalam.users = 'all'");
+  await assert.rejects(db.rows('SELECT raise_prices()'), /cannot write table default.orders over all users/);
   await backend.fail(`CREATE TABLE versions (n INT); ${writes[0]}`, undefined, EMPTY);
   await backend.ok(writes[0]);
 });
@@ -81,9 +87,20 @@ test("a backend's export fails, with kalam and with COPY", async () => {
     assert.match(failed.stderr, /--all-users/);
   }
   assert.equal(kalam('orders', '-', '--format', 'csv', '--as', 'ann').stdout.trim(), 'id,price\n1,5');
+  await root.ok('ALTER USER backend ALL USERS READ');
+  assert.match(kalam('orders', '-', '--format', 'csv', '--all-users').stdout, /ann/);
   assert.equal(kalam('unused', '-', '--format', 'csv').status, 0);
 
   const db = await connect();
   await assert.rejects(db.rows('COPY orders TO STDOUT'), EMPTY);
   await db.rows("SET kalam.users = 'own'; COPY orders TO STDOUT");
+});
+
+test('a backend can import into its empty partition', async () => {
+  const file = join(server.dir, 'orders.csv');
+  writeFileSync(file, 'id,price\n3,4\n');
+  const args = ['-p', String(server.port), '--token', backend.token, 'import', file, 'orders'];
+  const { status, stderr } = spawnSync(cliBinary, args, { env: cleanEnv(server.dir), encoding: 'utf8' });
+  assert.equal(status, 0, stderr);
+  assert.deepEqual(await backend.rows('SELECT id FROM orders'), [[3]]);
 });
