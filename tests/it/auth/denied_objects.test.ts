@@ -234,8 +234,9 @@ class Vault {
       INSERT INTO ${ns}.typing (id, secret) VALUES (1, '${marker}'); DELETE FROM ${ns}.t WHERE id = 3`);
     ids.change = String(await owner.value('SELECT max(change_id) FROM system.changes'));
     if (!this.denial.sharesTopic) {
-      await root.all(`CONSUME FROM ${ns}.feed GROUP 'workers';
-        CONSUME FROM ${ns}.feed GROUP 'idle' LIMIT 1; NACK ${ns}.feed GROUP 'idle' OFFSET 0`);
+      await root.all(`CONSUME FROM ${ns}.feed GROUP 'workers'; CONSUME FROM ${ns}.feed GROUP 'idle' LIMIT 1`);
+      // A backend that may read the source may also acknowledge a message that no consumer holds.
+      if (!this.denial.readers?.includes('service')) await root.ok(`NACK ${ns}.feed GROUP 'idle' OFFSET 0`);
     }
     if (this.denial.isPersonal) {
       await this.fillAccount();
