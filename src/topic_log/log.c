@@ -362,13 +362,30 @@ void kl_topic__schema_key(struct kl_topic__key *k, uint32_t topic, struct kl_top
     k->len = b.len;
 }
 
-enum kl_rc kl_topic_has_schema(struct kl_kv *store, uint32_t topic, uint32_t table, bool *ret, struct kl_err *err) {
+/* Returns true if a stored schema describes the table. A restore gives the two different ids. */
+static bool is_schema_of(struct kl_slice key, struct kl_slice record, const struct kl_table *table) {
+    struct kl_reader ids;
+    kl_reader_init(&ids, kl_slice_from(key, key.len - 2 * sizeof(uint32_t)));
+    const uint32_t id = kl_read_be32(&ids);
+    struct kl_table *stored;
+    if (id == table->id || kl_table_decode(id, record, &stored, &(struct kl_err){0}) != KL_OK) {
+        return id == table->id; /* the messages of a corrupt schema are unreadable anyway */
+    }
+    const bool is_same = stored->created_us == table->created_us && kl_slice_eq(stored->qualified, table->qualified);
+    kl_table_unref(stored);
+    return is_same;
+}
+
+enum kl_rc kl_topic_has_schema(
+    struct kl_kv *store, uint32_t topic, const struct kl_table *table, bool *ret, struct kl_err *err) {
     struct kl_topic__key key;
-    kl_topic__schema_key(&key, topic, (struct kl_topic__schema_id){.table = table});
-    const struct kl_slice all_versions = kl_slice(key.data, key.len - sizeof(uint32_t));
-    struct kl_iter *it = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_LOG, .prefix = all_versions});
-    kl_iter_seek_first(it);
-    *ret = kl_iter_valid(it);
+    kl_topic__schema_key(&key, topic, (struct kl_topic__schema_id){0});
+    const struct kl_slice all_schemas = kl_slice(key.data, key.len - 2 * sizeof(uint32_t));
+    struct kl_iter *it = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_LOG, .prefix = all_schemas});
+    *ret = false;
+    for (kl_iter_seek_first(it); !*ret && kl_iter_valid(it); kl_iter_next(it)) {
+        *ret = kl_iter_key(it).len == key.len && is_schema_of(kl_iter_key(it), kl_iter_value(it), table);
+    }
     return kl_iter_end(it, KL_OK, err);
 }
 

@@ -4,7 +4,10 @@
 
 #include "kv/kv.h"
 
+struct kl_table;
+
 /* Sets *ret to true if a declared partition of the topic has ever had a message of the table. Blocks. */
-enum kl_rc kl_topic_has_schema(struct kl_kv *store, uint32_t topic, uint32_t table, bool *ret, struct kl_err *err);
+enum kl_rc kl_topic_has_schema(
+    struct kl_kv *store, uint32_t topic, const struct kl_table *table, bool *ret, struct kl_err *err);
 
 #endif

@@ -176,10 +176,11 @@ static enum kl_rc retire_target(void *ctx, const struct kl_connector *c, struct 
 /* Covers the topics from which the table was removed as a source, because its restrictions may have grown since. */
 static enum kl_rc retire_table(struct kl_catalog *c, struct kl_kv *store, const struct kl_cat *before,
     uint32_t table_id, enum kl_audience audience, struct kl_err *err) {
-    for (size_t i = 0; i < kl_cat_n_topics(kl_catalog_draft(c)); i++) {
+    const struct kl_table *table = kl_cat_table_by_id(before, table_id);
+    for (size_t i = 0; table != NULL && i < kl_cat_n_topics(kl_catalog_draft(c)); i++) {
         const struct kl_topic *t = kl_cat_topic_at(kl_catalog_draft(c), i);
         bool was_source;
-        KL_TRY(kl_topic_has_schema(store, t->id, table_id, &was_source, err));
+        KL_TRY(kl_topic_has_schema(store, t->id, table, &was_source, err));
         if (was_source) {
             kl_cat_restrict_rows(c, t, audience);
         }

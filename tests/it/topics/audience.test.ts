@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
+import { runJob } from '../lib/jobs.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Receiver } from '../lib/webhooks.js';
@@ -187,4 +188,16 @@ test('a topic that is restored without its table is closed, unlike one that is r
   await assertDenied(free, 'queues.rows');
   await assertDenied(free, 'queues.keys');
   assert.deepEqual(await read(free, 'queues.whole'), ['secret']);
+});
+
+test('a restriction that a restored table gains after DROP SOURCE outlasts the table', async () => {
+  const backup = `${makeTempDir()}/backup`;
+  await root.ok('CREATE NAMESPACE again');
+  await create('again.t');
+  await runJob(root, `BACKUP DATABASE again TO '${backup}'`);
+  await root.ok('DROP NAMESPACE again CASCADE');
+  await runJob(root, `RESTORE DATABASE again FROM '${backup}'`);
+  await root.all('ALTER TOPIC again.t DROP SOURCE again.t; ALTER TABLE again.t FORCE ROW LEVEL SECURITY');
+  await root.ok('DROP TABLE again.t');
+  await assertDenied(free, 'again.t');
 });
