@@ -7,7 +7,7 @@
  * Format 2, which only sharding uses, has the generation, a u64, after the time. Format 3, for a group that has lost
  * messages, has the generation and then the time of the last loss, a u64. A dropped group leaves a tombstone, which is
  * the single byte 4, so that a worker that still runs does not receive all messages again. The record with an empty
- * name is not a group, but the summary of unread.c.
+ * name is not a group, but the summary of summary.c.
  *
  * The acknowledgments above the floor are bitmaps (kl_progress_flush) of the same record kind. Their keys extend the
  * group's key with NUL | first offset u64 big-endian. A name contains no NUL, so they directly follow its record.
@@ -19,7 +19,7 @@
  * All group records of a topic are loaded when the first one is needed. A group that is not in memory after that is
  * new. */
 #include "topic_log/export.h"
-#include "topic_log/internal.h"
+#include "topic_log/summary.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -603,6 +603,19 @@ static void put_record(struct kl_progress *p, struct kl_slice key, struct kl_bat
     p->stored = true; /* safe to set before the commit, because a failed commit reloads the group from the store */
 }
 
+static bool has_stored_group(const struct kl_topic__state *s, uint32_t partition) {
+    const struct kl_map_entry *e;
+    for (size_t it = 0; (e = kl_map_next(&s->groups, &it)) != NULL;) {
+        uint32_t found;
+        struct kl_slice name;
+        kl_topic__read_group_id(kl_slice(e->key, e->key_len), &found, &name);
+        if (found == partition && ((const struct kl_progress *)e->value)->stored) {
+            return true;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl_topic__put_ack(struct kl_topic_log *ts, struct kl_topic__state *s, const struct kl_topic_op *op,
     const struct kl_topic_op *next, struct kl_batch *batch, struct kl_err *err) {
     struct kl_progress *p;
@@ -632,7 +645,8 @@ enum kl_rc kl_topic__put_ack(struct kl_topic_log *ts, struct kl_topic__state *s,
         }
     } else if (rc == KL_OK) {
         if (!p->stored || op->kind == KL_TOPIC_SEEK) {
-            rc = kl_topic__note_start(s, op->partition, op->kind == KL_TOPIC_SEEK ? op->offset : p->floor, batch, err);
+            const uint64_t start = op->kind == KL_TOPIC_SEEK ? op->offset : p->floor;
+            rc = kl_topic__note_start(s, op->partition, start, has_stored_group(s, op->partition), batch, err);
             p->stored = true; /* this operation or a later one of the commit writes the record */
         }
         size_t n = apply_op(p, op);

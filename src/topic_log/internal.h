@@ -205,19 +205,6 @@ void kl_topic__unclaim(struct kl_topic_log *ts, const struct kl_topic_op *op);
 /* Removes a group from memory, but keeps its stored record. Requires state_lock. */
 void kl_topic__forget_group(struct kl_topic__state *s, uint32_t partition, struct kl_slice name);
 
-/* ---- unread.c; requires publish_lock ---- */
-/* Records that a group is created at an offset or moved to it. Requires state_lock, and a new group that is not marked
- * as stored yet. */
-enum kl_rc kl_topic__note_start(
-    const struct kl_topic__state *s, uint32_t partition, uint64_t offset, struct kl_batch *batch, struct kl_err *err);
-/* Records that a KL_TOPIC_FORGET drops a group that has acknowledged the messages below `floor`. */
-enum kl_rc kl_topic__note_dropped_group(
-    const struct kl_topic_op *op, uint64_t floor, struct kl_batch *batch, struct kl_err *err);
-/* Counts the unread messages that a KL_TOPIC_TRIM of retention, which has is_loss, is about to remove from `l`. Any
- * other one resets the count. Acquires state_lock. */
-enum kl_rc kl_topic__note_trim(struct kl_topic_log *ts, const struct kl_topic__log *l, const struct kl_topic_op *op,
-    struct kl_batch *batch, struct kl_err *err);
-
 /* ---- leases.c; requires state_lock ---- */
 /* Replicates a consumer group's message leases to the other nodes. Call this after leases were granted, extended or
  * released. */

@@ -74,7 +74,7 @@ static void free_progress(struct kl_progress *p) {
     }
 }
 
-/* Returns true for the record of unread.c. */
+/* Returns true for the record of summary.c. */
 static bool is_summary(const struct kl_topic_record *x) { return x->kind == KL_TOPIC_POSITION && x->group.len == 0; }
 
 /* ---- finding the offsets ---- */

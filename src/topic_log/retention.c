@@ -8,7 +8,7 @@
  * first those that are not needed, and then the oldest ones of the largest queues. That leaves gaps, whose totals are
  * in the log record. The commit that deletes a message also acknowledges it in all groups. A group that is created or
  * moved later skips the gaps when it reads them. */
-#include "topic_log/internal.h"
+#include "topic_log/summary.h"
 
 #include <stdlib.h>
 
@@ -155,7 +155,11 @@ enum kl_rc kl_topic__put_trim(struct kl_topic_log *ts, struct kl_topic__state *s
     if (op->offset < l->first) {
         return KL_OK; /* CLEAR TOPIC has overtaken a sweep */
     }
-    KL_TRY(kl_topic__note_trim(ts, l, op, batch, err));
+    uint64_t floor = UINT64_MAX;
+    if (op->is_loss && op->topic->options.keeps_unacknowledged) {
+        KL_TRY(kl_topic__find_lowest_floor(ts, op->topic, op->partition, &floor, err));
+    }
+    KL_TRY(kl_topic__note_trim(l, op, floor != UINT64_MAX, batch, err));
     struct kl_reader r;
     kl_reader_init(&r, op->value);
     l->next_gaps.n = kl_read_varint(&r);

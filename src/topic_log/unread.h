@@ -1,4 +1,5 @@
-/* Detects the messages that a partition loses before any consumer group has read them. Any thread; the functions may block. */
+/* Detects the messages that a partition loses before any consumer group has read them. The functions may
+ * block, on any thread. */
 #ifndef KL_TOPIC_LOG_UNREAD_H
 #define KL_TOPIC_LOG_UNREAD_H
 

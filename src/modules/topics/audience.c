@@ -222,8 +222,8 @@ static bool is_dead_letter(const struct kl_message *m) {
            kl_slice_starts_with(m->payload, KL_S("{\"connector\":"));
 }
 
-/* Returns the audience of a row whose table id is not in the catalog. A restore gives new ids to the tables of messages,
- * so the table may still exist, with its name and creation time. If it is a source, it has already been checked. */
+/* Returns the audience of a row whose table id is not in the catalog. A restore gives new ids to the tables of
+ * messages, so the table may still exist, with its name and creation time. A source has already been checked. */
 static enum kl_audience orphan_audience(const struct kl__audience *a, const struct kl_table *written) {
     const struct kl_table *restored = kl_cat_table(a->cat, kl_slice_str(written->ns), kl_slice_str(written->name));
     restored = restored != NULL && restored->created_us == written->created_us ? restored : NULL;

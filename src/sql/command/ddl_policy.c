@@ -40,7 +40,8 @@ enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
             t->name);
         kl_err_hint(p->err, "Run the statement with the role dba or system.");
     }
-    return rc == KL_OK ? kl_auth_need_usage(s, p->ctx->cat, kl_slice_str(t->ns), p->err) : rc;
+    KL_TRY(rc);
+    return kl_auth_need_usage(s, p->ctx->cat, kl_slice_str(t->ns), p->err);
 }
 
 enum kl_rc kl_sql__may_replace_values(struct kl_parser *p, const struct kl_table *t) {
