@@ -104,6 +104,7 @@ export const FEATURES: Record<string, Feature> = {
       await db.completeStep('g', /DROP GROUP/, "ALTER TOPIC o.failed DROP GROUP 'g'"); // the sample has no worker
       yield hours;
       yield months;
+      await db.completeStep('o.failed', /CLEAR TOPIC/, 'CLEAR TOPIC o.failed'); // its messages have expired unread
       assert.match((await readSamples(db.server, ['document'])).document[0], /written by ann.*continued/s);
     },
   },
