@@ -26,7 +26,7 @@ const REFERENCE = 'docs/reference/sdk-ai.md';
 const root = resolve(import.meta.dirname, '../..');
 const read = (path: string) => readFileSync(join(root, path), 'utf8');
 const migration = (name: string) => read(`examples/common/assistant/migrations/${name}.sql`);
-const SCHEMA = migration('0001_start') + migration('0002_replies');
+const SCHEMA = migration('0001_start') + migration('0002_replies') + migration('0004_undo');
 const until = <T>(check: () => T) => eventually(check);
 
 async function start(t: TestContext, mode: string) {
@@ -113,7 +113,7 @@ test('an assistant of version 0.1 keeps its history and its open page after the 
   const old = (name: string) => read(`sdk/test/lib/assistant_of_0_1_0/${name}`);
   const p = createProject(t, {}, env);
   await server.createUser('backend', 'service');
-  await p.run('kalam init && cp migrations/allowed.sql new.sql && mv migrations/000[23]_*.sql .');
+  await p.run('kalam init && cp migrations/allowed.sql new.sql && mv migrations/000[234]_*.sql .');
   p.write('migrations/0001_start.sql', old('0001_start.sql'));
   p.write('migrations/allowed.sql', old('allowed.sql'));
   await p.run('kalam migrate');
@@ -180,7 +180,7 @@ test('a database of version 0.2.0 keeps its conversations, branches, pictures an
   const p = createProject(t, {}, env);
   await server.createUser('backend', 'service');
   const released = join(root, 'sdk/test/lib/assistant_of_0_2_0/0001_start.sql');
-  await p.run('kalam init && mv migrations/000[23]_*.sql migrations/allowed.sql .');
+  await p.run('kalam init && mv migrations/000[234]_*.sql migrations/allowed.sql .');
   await p.run(`cp ${released} migrations && kalam migrate`);
   await assert.rejects(runWorker(), /lacks an object of the assistant: .*context/);
 
@@ -204,7 +204,7 @@ test('a database of version 0.2.0 keeps its conversations, branches, pictures an
   await asAnn(
     `SELECT app.advance(${reply}, 0, '${JSON.stringify([{ type: 'step-start' }, waiting])}', 'waiting', NULL)`,
   );
-  await p.run('mv 000[23]_*.sql allowed.sql migrations && kalam migrate && kalam migrate --check');
+  await p.run('mv 000[234]_*.sql allowed.sql migrations && kalam migrate && kalam migrate --check');
 
   // The last reply was still running.
   runWorker({ tools: { greet: tool({ description: 'Greets', inputSchema: z.object({}), run: async () => 'Hello' }) } });

@@ -153,7 +153,7 @@ describe('requests without a response', () => {
     assert.equal(await countRows(), '3');
   });
 
-  test('a write is not refused while a copy of it can still commit', async (t) => {
+  test('a copy of a refused write does not commit', async (t) => {
     const storage = await openAsyncStorage(createItems(new Map()));
     const { client, proxy, single, countRows } = await connectToSingle(t, { queue: createQueue(), storage });
     await single.root().all(`CREATE SEQUENCE runs;
@@ -162,7 +162,7 @@ describe('requests without a response', () => {
         RETURN wait_for(2);
       END $$`);
     const time = controlTime(t, [proxy]);
-    const write = client.sql('INSERT INTO t SELECT fail_once()');
+    const refusal = assert.rejects(client.sql('INSERT INTO t SELECT fail_once()'), /the first run fails/);
     const hasStatements = (n: number) => eventually(() => assert.equal(countStatements(proxy.url), n));
     await eventually(async () =>
       assert.match(`${await single.root().rows('SELECT * FROM system.queries')}`, /fail_once/),
@@ -172,8 +172,9 @@ describe('requests without a response', () => {
     await openGate(single, 1);
     await hasStatements(1);
     await openGate(single, 2);
-    await write;
-    assert.equal(await countRows(), '2');
+    await refusal;
+    await hasStatements(0);
+    assert.equal(await countRows(), '1');
   });
 
   test('a request ends if a WebSocket cannot connect meanwhile', { list: 'test-long', timeout: 40_000 }, async (t) => {

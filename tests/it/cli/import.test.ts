@@ -250,9 +250,9 @@ describe('invalid rows', () => {
     assert.equal(await root().value('SELECT count(*) FROM f.strict'), '2505');
   });
   test("are reported with the server's hint", async () => {
-    await root().all('CREATE TABLE f.rates (rate DECIMAL(50, 30))');
-    const { err } = kalam(['import', write('rates.csv', 'rate\n0.123456789012345678901234\n'), 'f.rates']);
-    assert.match(err, /can store only 18 fractional digits\. Use round/);
+    await root().all('CREATE TABLE f.notes (body JSON)');
+    const { err } = kalam(['import', write('notes.csv', 'body\nhello\n'), 'f.notes']);
+    assert.match(err, /\. JSON strings and keys must be in double quotes/);
   });
 
   test('an unterminated quote rejects only its own line', async () => {

@@ -169,7 +169,7 @@ test('a column keeps its type, and an index is never lost, while builds cannot f
   // The transaction's own index is not being built yet.
   await admin.all('BEGIN; CREATE INDEX by_s ON b.t (s, n); ALTER TABLE b.t ALTER n TYPE BIGINT; COMMIT');
   await admin.all('BEGIN; CREATE INDEX by_n ON b.t ((100 / n)); COMMIT');
-  await admin.fail('ALTER TABLE b.t ALTER s TYPE TEXT USING repeat(s, 2000)', undefined, /by_s/);
+  await admin.fail('ALTER TABLE b.t ALTER s TYPE TEXT USING repeat(s, 3000)', undefined, /by_s/);
   await admin.fail('ALTER TABLE b.t ALTER n TYPE INT USING n - 1', undefined, /by_n/);
   for (const definition of ['(id) WHERE s::int > 0', '((s::int))']) {
     await admin.fail(`BEGIN; CREATE INDEX by_cast ON b.t ${definition}; COMMIT`, undefined, /by_cast/);

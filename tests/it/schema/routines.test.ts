@@ -254,6 +254,7 @@ test('a user cannot bypass a DELETE trigger with TRUNCATE', async () => {
   const user = await server.createUser('clerk');
   await user.all('INSERT INTO books.accounts VALUES (1); INSERT INTO books.ledger VALUES (1)');
   for (const sql of ['TRUNCATE books.ledger', 'TRUNCATE books.accounts CASCADE']) {
+    await root.all('INSERT INTO books.accounts VALUES (2) ON CONFLICT DO NOTHING; INSERT INTO books.ledger VALUES (2)');
     assert.deepEqual([await state(sql, user), await state(sql)], ['42501', undefined]);
   }
 });
