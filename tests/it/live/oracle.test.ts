@@ -276,11 +276,11 @@ class World {
     }
   }
   // Returns the number of statements that a failed request attempted. Records a test failure unless the error is a
-  // duplicate key.
+  // duplicate key, or concerns an administrator's empty partition.
   private failed(reply: Reply, most: number): number {
     const { message, details } = reply.error!;
     total.failed++;
-    if (reply.http >= 500 || !/already exists/.test(message)) {
+    if (reply.http >= 500 || !/already exists|your own empty partition/.test(message)) {
       this.faults.push(`${reply.http} ${message}: ${details}`);
     }
     return Number(/^Statement (\d+) failed/.exec(message)?.[1] ?? most);
