@@ -47,7 +47,7 @@ bool kl__empty_partition_concerns(const struct kl__run *r, const struct kl_plan 
 
 static enum kl_rc stop_at_row(void *, struct kl_slice, int64_t, struct kl_err *) { return KL_E_EXISTS; }
 
-/* Returns KL_E_EXISTS if the caller has a row in the table. */
+/* Returns KL_E_EXISTS if the caller has a row in the table, or a damaged file, which the statement may not need. */
 static enum kl_rc find_own_row(
     const struct kl__run *r, const struct kl__workspace *ws, struct kl_table *t, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(t, r->request->session.user, r->engine->user_shards);
@@ -55,7 +55,15 @@ static enum kl_rc find_own_row(
     if (ws != nullptr) {
         kl__workspace_set_source(ws, &at);
     }
-    return kl__each_row(r->engine, &at, stop_at_row, nullptr, err);
+    struct kl_err failure = {0};
+    const enum kl_rc rc = kl__each_row(r->engine, &at, stop_at_row, nullptr, &failure);
+    if (rc == KL_E_EXISTS || rc == KL_E_CORRUPT) {
+        return KL_E_EXISTS;
+    }
+    if (rc != KL_OK) {
+        *err = failure;
+    }
+    return rc;
 }
 
 /* Fails if other users have committed rows in the table. */
