@@ -111,7 +111,7 @@ async function compare(r: Random, client: Client): Promise<void> {
 
 test('searches with the index return the same rows as a scan', async () => {
   const r = seeded('text index');
-  const users = [server.root(), await server.createUser('ann')];
+  const users = [await server.createUser('ann'), await server.createUser('bob')];
   for (let i = 0; i < scaled(40); i++) {
     const client = r.pick(users);
     await change(r, client);

@@ -115,7 +115,8 @@ static void insert(struct partition *p, struct partition *q) {
 static void remove_some(struct partition *p) {
     int from = pick(2) == 0 ? p->top - pick(50) : pick(KEYS), to = from + pick(60);
     sprintf(sql, "DELETE FROM k.t%d WHERE id BETWEEN %d AND %d", p->table, from, to);
-    exec_ok(p->user, sql);
+    h_exec(&H, p->user, KL_ROLE_USER, sql, &A);
+    assert_int_equal(A.rc, KL_OK);
     for (int i = KL_MAX(from, 0); i <= to && i < KEYS; i++) {
         p->has[i] = false;
     }
