@@ -55,13 +55,10 @@ static enum kl_rc find_own_row(
     if (ws != nullptr) {
         kl__workspace_set_source(ws, &at);
     }
-    struct kl_err failure = {0};
-    const enum kl_rc rc = kl__each_row(r->engine, &at, stop_at_row, nullptr, &failure);
-    if (rc == KL_E_EXISTS || rc == KL_E_CORRUPT) {
+    const enum kl_rc rc = kl__each_row(r->engine, &at, stop_at_row, nullptr, err);
+    if (rc == KL_E_CORRUPT) {
+        kl_err_clear(err);
         return KL_E_EXISTS;
-    }
-    if (rc != KL_OK) {
-        *err = failure;
     }
     return rc;
 }
