@@ -344,7 +344,7 @@ struct maker {
 struct survey {
     struct maker *makers; /* ordered by their newest backups, from the newest to the oldest */
     size_t n_makers, cap_makers;
-    struct kl_err problem; /* of the newest backup that cannot be read */
+    struct kl_err problem; /* describes the newest backup that cannot be read */
     size_t problem_end;    /* position of that backup in the listing plus 1, or 0 if there is none */
     size_t n_unknown;      /* number of the finished backups whose database is unknown */
 };

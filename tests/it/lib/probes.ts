@@ -1,4 +1,4 @@
-// What the tests of permissions share: the lists of statements and routes, read from the server's source, and a
+// Helpers for the tests of permissions: the lists of statements and routes, read from the server's source, and a
 // function that sends a request through any protocol and returns the response as a string.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';

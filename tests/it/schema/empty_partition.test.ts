@@ -59,7 +59,7 @@ test("a backend's write fails after DDL in its session, unless it has chosen its
   await backend.ok(writes[0]);
 });
 
-test('a write is allowed by its key, by a named user, by own rows, or if nobody has rows', async () => {
+test('a write is allowed by its key, by a named user, by own rows, or if the table is empty', async () => {
   await root.ok('UPDATE orders SET price = 1 WHERE id = 1');
   await root.ok("EXECUTE AS USER 'root' (TRUNCATE orders)");
   await root.ok('TRUNCATE unused');
