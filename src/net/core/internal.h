@@ -186,7 +186,7 @@ struct kl_net__loop {
     struct kl_net__link scheduled_end; /* marks the end of the current iteration in that list */
     uv_idle_t scheduler;
     struct kl_net__timeouts reading, lingering, over_limit;
-    struct kl_net__link upstreams;         /* idle connections to other nodes */
+    struct kl_net__link upstreams;         /* connections to other nodes that are idle or being established */
     struct kl_net__link calls;             /* outgoing requests that wait for a connection to another node */
     unsigned connecting;                   /* number of connections to other nodes that are being established */
     struct kl_net__link muxes;             /* multiplexed connections to and from other nodes (mux.c) */

@@ -4,8 +4,9 @@
  *     resolving the host -> connecting and TLS handshake -> busy <-> idle
  *
  * Only a few connections are established at a time, so most requests of a burst wait for a connection to become idle.
- * An idle connection that receives data or is closed by the peer is discarded. Everything runs on the event loop that
- * started the call. */
+ * Such a connection first takes over the oldest request that waits for a handshake, because a busy node or proxy can
+ * be slow to accept connections while it still responds on others. An idle connection that receives data or is closed
+ * by the peer is discarded. Everything runs on the event loop that started the call. */
 #include "net/core/internal.h"
 
 #include <netdb.h>
@@ -19,9 +20,9 @@
 #define STREAMED_BYTES ((size_t)1 << 46) /* limit of a response that is relayed in parts */
 
 struct kl_net__upstream {
-    struct kl_net__link link; /* entry in loop->upstreams while idle */
+    struct kl_net__link link; /* entry in loop->upstreams while connecting or idle */
     struct kl_net__loop *loop;
-    /* HTTP request in progress; NULL if the connection is idle or the request was canceled */
+    /* HTTP request in progress; NULL if the connection is idle, or if the request was canceled or taken over */
     struct kl_net__call *call;
     struct kl_net__transport transport;
     bool is_open;           /* the transport is open */
@@ -43,11 +44,11 @@ static bool has_unsent(const struct kl_net__upstream *u) { return u->unsent[0].i
 static void end_connecting(struct kl_net__upstream *u) {
     u->loop->connecting -= u->connecting;
     u->connecting = false;
+    kl_net__list_del(&u->link);
 }
 
 static void destroy(struct kl_net__upstream *u) {
     end_connecting(u);
-    kl_net__list_del(&u->link);
     kl_loop_cancel(u->loop->loop, &u->timer);
     u->call = NULL;
     if (u->looking_up) {
@@ -62,6 +63,7 @@ static void destroy(struct kl_net__upstream *u) {
 }
 
 static void assign_connections(struct kl_net__loop *l);
+static void begin(struct kl_net__upstream *u);
 
 /* Fails all queued requests to `url`, so that an unreachable node is not tried once for each of them. */
 static void fail_waiting(struct kl_net__loop *l, const struct kl_url *url, enum kl_rc rc, const struct kl_err *err) {
@@ -79,10 +81,12 @@ static void fail(struct kl_net__upstream *u, enum kl_rc rc, const struct kl_err 
     struct kl_net__loop *l = u->loop;
     struct kl_net__call *c = u->call;
     const struct kl_url url = u->url;
-    bool unreachable = u->connecting;
-    c->upstream = NULL;
+    bool unreachable = u->connecting && c != NULL;
     destroy(u);
-    c->done(c, rc, err);
+    if (c != NULL) {
+        c->upstream = NULL;
+        c->done(c, rc, err);
+    }
     if (unreachable) {
         fail_waiting(l, &url, rc, err);
     }
@@ -93,6 +97,36 @@ static void fail(struct kl_net__upstream *u, enum kl_rc rc, const struct kl_err 
 
 static void on_idle_timeout(struct kl_task *t) { destroy(KL_CONTAINER_OF(t, struct kl_net__upstream, timer.task)); }
 
+/* Moves the oldest request that waits for a handshake with the same node to `u`, and returns true if there is one. That
+ * handshake continues. */
+static bool take_over_call(struct kl_net__upstream *u) {
+    struct kl_net__loop *l = u->loop;
+    for (struct kl_net__link *at = l->upstreams.next; l->connecting > 0 && at != &l->upstreams; at = at->next) {
+        struct kl_net__upstream *other = KL_CONTAINER_OF(at, struct kl_net__upstream, link);
+        if (other->call != NULL && strcmp(other->url.authority, u->url.authority) == 0) {
+            u->call = other->call;
+            u->call->upstream = u;
+            other->call = NULL;
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Finds the next request for an established connection that has none, or keeps it for a while. */
+static void reuse(struct kl_net__upstream *u) {
+    struct kl_net__loop *l = u->loop;
+    if (l->phase != KL_NET_SERVING && l->calls.next == &l->calls) {
+        destroy(u);
+    } else if (l->phase == KL_NET_SERVING && take_over_call(u)) {
+        begin(u);
+    } else {
+        kl_net__list_add(&l->upstreams, &u->link);
+        u->timer.task.run = on_idle_timeout;
+        kl_loop_post_later(l->loop, &u->timer, IDLE_MS);
+    }
+}
+
 /* Passes the complete response to the requester, and then keeps the connection for reuse or closes it. */
 static void finish(struct kl_net__upstream *u, bool is_reusable) {
     struct kl_net__call *c = u->call;
@@ -102,12 +136,10 @@ static void finish(struct kl_net__upstream *u, bool is_reusable) {
     c->response = &u->http;
     c->done(c, KL_OK, NULL);
     struct kl_net__loop *l = u->loop;
-    if (!keep || (l->phase != KL_NET_SERVING && l->calls.next == &l->calls)) {
-        destroy(u);
+    if (keep) {
+        reuse(u);
     } else {
-        kl_net__list_add(&l->upstreams, &u->link);
-        u->timer.task.run = on_idle_timeout;
-        kl_loop_post_later(l->loop, &u->timer, IDLE_MS);
+        destroy(u);
     }
     assign_connections(l);
 }
@@ -119,7 +151,7 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     struct kl_net__call *c = u->call;
     size_t used = 0;
     if (!c) {
-        destroy(u);
+        fail(u, KL_E_IO, &err);
         return;
     }
     enum kl_rc rc = kl_http_feed(&u->http, kl_slice(bytes, n), &used, &err);
@@ -182,10 +214,16 @@ static void begin(struct kl_net__upstream *u) {
 static void on_writable(struct kl_net__transport *w) {
     struct kl_net__upstream *u = upstream_of(w);
     if (u->connecting) {
-        kl_loop_cancel(u->loop->loop, &u->timer);
+        struct kl_net__loop *l = u->loop;
+        kl_loop_cancel(l->loop, &u->timer);
         end_connecting(u);
-        begin(u);
-        assign_connections(u->loop);
+        if (u->call != NULL) {
+            begin(u);
+        } else {
+            kl_net__transport_wait(w, false);
+            reuse(u);
+        }
+        assign_connections(l);
     } else if (w->waiting && has_unsent(u)) {
         flush(u);
     } else if (w->waiting) {
@@ -227,11 +265,9 @@ static void on_connect_failed(struct kl_net__upstream *u) {
 static void on_gone(struct kl_net__transport *w) {
     struct kl_net__upstream *u = upstream_of(w);
     struct kl_err err = {0};
-    if (!u->call) {
-        destroy(u);
-    } else if (u->connecting) {
+    if (u->connecting) {
         on_connect_failed(u);
-    } else if (kl_http_end(&u->http, &err) != KL_OK) {
+    } else if (u->call == NULL || kl_http_end(&u->http, &err) != KL_OK) {
         fail(u, KL_E_IO, &err);
     } else {
         finish(u, false);
@@ -258,7 +294,7 @@ static void on_looked_up(uv_getaddrinfo_t *lookup, int status, struct addrinfo *
     struct kl_net__loop *l = u->loop;
     u->addresses = u->next = status == 0 ? addresses : NULL;
     u->looking_up = false;
-    if (u->call) {
+    if (u->connecting) {
         connect_next(u);
     } else {
         destroy(u);
@@ -282,7 +318,7 @@ static void open_connection(struct kl_net__call *c) {
     snprintf(port, sizeof port, "%u", c->url.port);
     *u = (struct kl_net__upstream){
         .loop = l, .call = c, .url = c->url, .connecting = true, .timer.task.run = on_connect_timeout};
-    kl_net__list_init(&u->link);
+    kl_net__list_add(&l->upstreams, &u->link);
     kl_http_init(&u->http, l->net->options.max_result_bytes);
     l->connecting++;
     c->upstream = u;
@@ -304,7 +340,7 @@ static bool assign_connection(struct kl_net__call *c) {
     for (struct kl_net__link *at = l->upstreams.prev; at != &l->upstreams; at = at->prev) {
         /* try the most recently used idle connection first */
         struct kl_net__upstream *u = KL_CONTAINER_OF(at, struct kl_net__upstream, link);
-        if (strcmp(u->url.authority, c->url.authority) == 0) {
+        if (!u->connecting && strcmp(u->url.authority, c->url.authority) == 0) {
             kl_net__list_del(&u->link);
             kl_loop_cancel(l->loop, &u->timer);
             u->call = c;
@@ -351,7 +387,11 @@ void kl_net__call_cancel(struct kl_net__call *c) {
 }
 
 void kl_net__upstreams_close(struct kl_net__loop *l) {
-    while (l->upstreams.next != &l->upstreams) {
-        destroy(KL_CONTAINER_OF(l->upstreams.next, struct kl_net__upstream, link));
+    for (struct kl_net__link *at = l->upstreams.next, *next; at != &l->upstreams; at = next) {
+        struct kl_net__upstream *u = KL_CONTAINER_OF(at, struct kl_net__upstream, link);
+        next = at->next;
+        if (u->call == NULL) {
+            destroy(u);
+        }
     }
 }

@@ -3,9 +3,9 @@
 // directly.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { connect, createServer as createTcpServer } from 'node:net';
+import { connect, createServer as createTcpServer, type Server as Proxy, type Socket as TcpSocket } from 'node:net';
 import { after, before } from 'node:test';
-import { createServer, type Server as Proxy } from 'node:tls';
+import { createServer } from 'node:tls';
 import { gzipSync } from 'node:zlib';
 import type { ClusterHealth } from '../../../sdk/client/src/messages.js';
 import { createCertificate, type Certificate } from '../lib/certificate.js';
@@ -21,11 +21,12 @@ import { Socket } from '../lib/ws.js';
 
 const proxies: Proxy[] = [];
 let proxiedBytes = 0;
+let unanswered: TcpSocket[] | undefined; // While this is set, it collects new connections, which get no handshake.
 let nodes: Server[];
 
 /** Starts a TLS proxy for the server on `port` and returns the proxy's URL. */
 async function startProxy(port: number, { key, cert }: Certificate): Promise<string> {
-  const proxy = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, (downstream) => {
+  const tls = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, (downstream) => {
     const upstream = connect(port, '127.0.0.1');
     downstream
       .on('data', (bytes) => (proxiedBytes += bytes.length))
@@ -34,6 +35,7 @@ async function startProxy(port: number, { key, cert }: Certificate): Promise<str
     downstream.on('error', () => upstream.destroy()).on('close', () => upstream.destroy());
     upstream.on('error', () => downstream.destroy()).on('close', () => downstream.destroy());
   });
+  const proxy = createTcpServer((socket) => (unanswered ? unanswered.push(socket) : tls.emit('connection', socket)));
   proxies.push(proxy);
   return `https://localhost:${await listen(proxy)}`;
 }
@@ -43,7 +45,10 @@ describe('a follower', { concurrency: false }, () => {
   let root: Client;
   before(async () => {
     const files = createCertificate();
-    const config = { 'storage.credentials_secret': '0123456789abcdef'.repeat(4) };
+    const config = {
+      'storage.credentials_secret': '0123456789abcdef'.repeat(4),
+      'cluster.replication_timeout_ms': 20_000, // A follower retries for this long if a busy proxy misses a handshake.
+    };
     nodes = await startCluster({ env: { SSL_CERT_FILE: files.cert }, config }, (port) => startProxy(port, files));
     first = await findLeader(nodes);
     follower = nodes.find((n) => n !== first)!;
@@ -91,6 +96,24 @@ describe('a follower', { concurrency: false }, () => {
     await Promise.all(Array.from({ length: 200 }, (_, i) => root.ok(`INSERT INTO f.t VALUES (${100 + i}, 'm')`)));
     assert.deepEqual(await root.rows('SELECT count(*), max(length(v)) FROM f.t'), [['202', 300_000]]);
     assert.equal((await root.fail('INSERT INTO f.t VALUES (1, NULL)')).sqlstate, '23505');
+  });
+
+  test('uses its open connections while the proxy completes no handshake', async (t) => {
+    await root.ok('CREATE TABLE f.burst (id INT PRIMARY KEY)');
+    const insert = (id: number) => root.ok(`INSERT INTO f.burst VALUES (${id})`);
+    await Promise.all(Array.from({ length: 20 }, (_, i) => insert(-1 - i))); // opens a connection on each event loop
+    const sockets: TcpSocket[] = [];
+    unanswered = sockets;
+    t.after(() => {
+      unanswered = undefined;
+      for (const socket of sockets) socket.destroy();
+    });
+
+    let rows = 0;
+    while (sockets.length === 0) {
+      await Promise.all(Array.from({ length: 200 }, () => insert(rows++)));
+    }
+    assert.equal(await first.root().value('SELECT count(*)::int FROM f.burst WHERE id >= 0'), rows);
   });
 
   test('accepts logins, and the token is valid on every node', async () => {
