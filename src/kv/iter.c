@@ -5,6 +5,7 @@
  * key comparison of its own and never reads blocks outside the prefix.
  *
  * An iterator belongs to one thread. */
+#include "kv/advance.h"
 #include "kv/batch_cursor.h"
 #include "kv/counters.h"
 #include "kv/internal.h"
@@ -16,6 +17,9 @@
 #define BRIEF_STEPS 5000000
 #define SKIPPED_MIN 128                 /* an iterator that steps over fewer deleted entries does not count as slow */
 #define SKIPPED_DUE ((uint64_t)1 << 20) /* number of skipped entries between two attempts to compact an index */
+/* kl_iter_advance seeks once it has stepped over this many keys, or this many bytes of values. */
+#define NEAR_KEYS 32
+#define NEAR_BYTES ((size_t)16 << 10)
 
 struct kl_iter {
     struct kl_kv *store;
@@ -209,6 +213,21 @@ void kl_iter_next(struct kl_iter *it) {
         kl_kv__skip_step(&it->base, false);
     }
     end_move(it, steps);
+}
+
+void kl_iter_advance(struct kl_iter *it, struct kl_slice key) {
+    if (it->moves == 0) {
+        kl_iter_seek(it, key);
+        return;
+    }
+    for (size_t keys = 0, bytes = 0; kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), key) < 0; keys++) {
+        bytes += kl_iter_value(it).len;
+        if (keys == NEAR_KEYS || bytes > NEAR_BYTES) {
+            kl_iter_seek(it, key);
+            return;
+        }
+        kl_iter_next(it);
+    }
 }
 
 void kl_iter_prev(struct kl_iter *it) {

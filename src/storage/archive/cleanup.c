@@ -22,8 +22,11 @@
 #include <stdlib.h>
 
 #define TARGET "cleanup"
-#define INDEX_SUBJECT "index"             /* subject of a job whose id is known to be an index */
-#define SHARED_SUBJECT "shared"           /* subject of a job whose id is known to be a shared table */
+/* The subject of a job states what its id is, if that is known. */
+#define INDEX_SUBJECT "index"
+#define SHARED_SUBJECT "shared"
+#define SHARED_INDEX_SUBJECT "shared index"
+
 #define FILE_OPERATIONS 8                 /* estimated cost of marking a file as garbage */
 #define SEGMENTS_BYTES ((size_t)64 << 20) /* memory limit for the segment records of one partition */
 
@@ -108,6 +111,12 @@ static enum kl_rc step_with_progress(struct kl__walk *walk, struct kl_err *err) 
     return kl__walk_step(walk, err);
 }
 
+static bool has_subject(struct kl__job *job, const char *subject) { return strcmp(kl__job_subject(job), subject) == 0; }
+
+static bool is_shared(struct kl__job *job) {
+    return has_subject(job, SHARED_SUBJECT) || has_subject(job, SHARED_INDEX_SUBJECT);
+}
+
 /* Deletes the keys of the table or index in all column families. */
 static enum kl_rc remove_keys(struct kl_engine *e, struct removal *r, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = kl__job_stop(r->job)};
@@ -127,10 +136,11 @@ static enum kl_rc remove_keys(struct kl_engine *e, struct removal *r, struct kl_
         .number = r->table,
         .phases = phases,
         .n_phases = KL_LEN(phases),
+        .is_shared = is_shared(r->job),
         .until = &until,
         .step = step_with_progress,
         .apply = apply_items};
-    if (strcmp(kl__job_subject(r->job), INDEX_SUBJECT) == 0) {
+    if (has_subject(r->job, INDEX_SUBJECT) || has_subject(r->job, SHARED_INDEX_SUBJECT)) {
         phases[0].visit_key = NULL;
         r->walk.n_phases = 2;
     }
@@ -155,7 +165,7 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
     }
     KL_TRY(rc);
     kl_pinned_release(&record);
-    if (kl__job_needs_groups(e, job) && strcmp(kl__job_subject(job), SHARED_SUBJECT) != 0) {
+    if (kl__job_needs_groups(e, job) && !is_shared(job)) {
         return kl__task_run_job(e, job, err);
     }
     KL_TRY(kl_fault_check("cleanup.begin", err));
@@ -203,13 +213,13 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat 
     kl__cleanup_job_id(table, id);
     struct kl__job_request r = {
         .kind = "cleanup", .table = table, .parameters = kl_slice_str(parameters), .key = kl_slice_str(key)};
-    if (t != NULL && kl_table_is_shared(t)) {
+    if (kl__has_only_shared_keys(t)) {
         r.subject = KL_S(SHARED_SUBJECT);
     }
     for (size_t i = 0; t == NULL && before != NULL && i < kl_cat_n_tables(before); i++) {
         if (kl_table_index(kl_cat_table_at(before, i), table) != NULL) {
-            r.subject = KL_S(INDEX_SUBJECT);
             t = kl_cat_table_at(before, i);
+            r.subject = kl_slice_str(kl__has_only_shared_keys(t) ? SHARED_INDEX_SUBJECT : INDEX_SUBJECT);
         }
     }
 

@@ -1,117 +1,140 @@
 /* Iterates over the partitions of a table.
  *
  * All rows of one user form a contiguous key range, so a table's rows form one short subrange for each user. The
- * iteration seeks to the key prefix `scope | table`, and then seeks past that scope to find the next one. */
+ * iteration makes one pass in key order. It advances to the key prefix `scope | table`, and then past that scope. A
+ * SHARED table has a single partition, so its iteration reads no user's keys. */
+#include "kv/advance.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/stream/rows.h"
 #include "storage/writer/walk.h"
 
-#include <string.h>
-
 #define PROBED_USERS 2000
-
-/* Seeks to the table's keys in one scope, and sets *ret to whether there are any. */
-static enum kl_rc seek_table(
-    struct kl_iter *it, const struct kl_scope *scope, uint32_t table, bool *ret, struct kl_err *err) {
-    struct kl_key part;
-    kl_key_partition(&part, scope, table);
-    kl_iter_seek(it, kl_key_view(&part));
-    *ret = kl_iter_valid(it) && kl_slice_starts_with(kl_iter_key(it), kl_key_view(&part));
-    /* Report an iterator error now, because the next seek would clear it. */
-    return kl_iter_valid(it) ? KL_OK : kl_iter_status(it, err);
-}
 
 struct walk {
     struct kl_engine *engine;
     enum kl_cf cf;
+    bool has_segments;        /* also visits the partitions that have keys only in KL_CF_SEG */
     uint32_t id;              /* table id, or index id in the index column family */
     struct kl_snapshot *snap; /* snapshot to read, or NULL for the latest state */
     kl__visit_partition *visit;
     void *ctx;
-    size_t *scopes_left; /* the walk returns KL_E_END when this counter is used up; NULL means no limit */
+    size_t *probes_left; /* the walk returns KL_E_END when this counter is used up; NULL means no limit */
+    bool is_shared;      /* reads only the shared scope */
     bool skips_shared;   /* set for a USER table, so that no seek steps over the deleted rows of SHARED ones */
 };
 
-/* Calls the visitor for each scope that has keys under walk->id. One iterator covers all shards, so that an empty shard
- * costs nothing. */
-static enum kl_rc walk_shards(const struct walk *walk, struct kl_err *err) {
-    struct kl_iter_options o = {.cf = walk->cf, .snap = walk->snap};
-    struct kl_iter *it = kl_iter_new(walk->engine->options.store, &o);
-    enum kl_rc rc = KL_OK;
+/* Returns an iterator at the first key that the walk reads. It covers all shards, so that an empty one costs nothing. */
+static struct kl_iter *open_iterator(const struct walk *walk, enum kl_cf cf) {
+    struct kl_key prefix;
+    kl_key_partition(&prefix, &(struct kl_scope){.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED}, walk->id);
+    const struct kl_iter_options options = {
+        .cf = cf, .prefix = walk->is_shared ? kl_key_view(&prefix) : KL_SLICE_NONE, .snap = walk->snap};
+    struct kl_iter *it = kl_iter_new(walk->engine->options.store, &options);
     kl__seek_shard(it, walk->skips_shared ? KL_SHARD_USER0 : KL_SHARD_SHARED);
-    while (rc == KL_OK && kl__shard_at(it) < walk->engine->n_shards) {
-        struct kl_scope found;
+    return it;
+}
+
+/* Moves forward to the next key under walk->id, unless the iterator is on one. Sets *ret to the prefix of that key's
+ * partition, or to an empty key if there is none. */
+static enum kl_rc find_partition(const struct walk *walk, struct kl_iter *it, struct kl_key *ret, struct kl_err *err) {
+    while (kl__shard_at(it) < walk->engine->n_shards) {
+        struct kl_scope scope;
         struct kl_slice rest;
-        struct kl_key scope_key;
-        char user[KL_USER_ID_MAX];
-        uint32_t at;
-        bool has_keys;
-        if (walk->scopes_left != NULL && (*walk->scopes_left)-- == 0) {
-            rc = KL_E_END;
-            break;
+        uint32_t id;
+        if (kl_key_parse(kl_iter_key(it), &scope, &id, &rest) != KL_OK) {
+            return kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");
         }
-        rc = kl_key_parse(kl_iter_key(it), &found, &at, &rest);
-        if (rc != KL_OK) {
-            kl_fail(err, rc, "a key in the store is corrupt");
-            break;
+        if (walk->probes_left != NULL && (*walk->probes_left)-- == 0) {
+            return KL_E_END;
         }
-        memcpy(user, found.user.ptr, found.user.len);
-        struct kl_scope scope = {found.shard, found.kind, kl_slice(user, found.user.len)};
-        rc = seek_table(it, &scope, walk->id, &has_keys, err);
-        if (rc == KL_OK && has_keys) {
-            rc = walk->visit(walk->ctx, &scope, err);
+        kl_key_partition(ret, &scope, walk->id);
+        if (id == walk->id) {
+            return KL_OK;
         }
-        kl_key_scope(&scope_key, &scope);
-        if (!kl_key_next_prefix(&scope_key)) {
-            break;
+        if (id > walk->id) {
+            kl_key_scope(ret, &scope);
+            kl_key_next_prefix(ret);
         }
-        kl_iter_seek(it, kl_key_view(&scope_key));
+        kl_iter_advance(it, kl_key_view(ret));
     }
-    return kl_iter_end(it, rc, err);
+    ret->len = 0;
+    return kl_iter_status(it, err);
+}
+
+/* Visits the partitions of all `n` iterators in key order, each once. */
+static enum kl_rc merge_partitions(const struct walk *walk, struct kl_iter **its, size_t n, struct kl_err *err) {
+    struct kl_key found[2];
+    KL_ASSERT(n <= KL_LEN(found));
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(find_partition(walk, its[i], &found[i], err));
+    }
+    for (;;) {
+        const struct kl_key *first = NULL;
+        for (const struct kl_key *k = found; k < found + n; k++) {
+            first = k->len > 0 && (first == NULL || kl_slice_cmp(kl_key_view(k), kl_key_view(first)) < 0) ? k : first;
+        }
+        if (first == NULL) {
+            return KL_OK;
+        }
+
+        struct kl_scope scope;
+        struct kl_slice rest;
+        struct kl_key end;
+        uint32_t id;
+        KL_TRY(kl_key_parse(kl_key_view(first), &scope, &id, &rest));
+        KL_TRY(walk->visit(walk->ctx, &scope, err));
+        kl_key_scope(&end, &scope);
+        kl_key_next_prefix(&end);
+        for (size_t i = 0; i < n; i++) {
+            if (found[i].len > 0 && kl_slice_cmp(kl_key_view(&found[i]), kl_key_view(&end)) < 0) {
+                kl_iter_advance(its[i], kl_key_view(&end));
+                KL_TRY(find_partition(walk, its[i], &found[i], err));
+            }
+        }
+    }
+}
+
+/* Calls the visitor for each scope that has keys under walk->id. */
+static enum kl_rc walk_shards(const struct walk *walk, struct kl_err *err) {
+    struct kl_iter *its[] = {open_iterator(walk, walk->cf), walk->has_segments ? open_iterator(walk, KL_CF_SEG) : NULL};
+    const enum kl_rc rc = merge_partitions(walk, its, walk->has_segments ? 2 : 1, err);
+    kl_iter_free(its[0]);
+    kl_iter_free(its[1]);
+    return rc;
 }
 
 enum kl_rc kl__each_partition_in(
     struct kl_engine *e, enum kl_cf cf, uint32_t id, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
-    const struct walk walk = {.engine = e, .cf = cf, .id = id, .visit = visit, .ctx = ctx};
-    return walk_shards(&walk, err);
+    return kl__each_partition_at(e, &(struct kl__keys_at){.cf = cf, .id = id}, visit, ctx, err);
 }
 
 enum kl_rc kl__each_partition_at(
     struct kl_engine *e, const struct kl__keys_at *at, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
-    const struct walk walk = {.engine = e, .cf = at->cf, .id = at->id, .snap = at->snap, .visit = visit, .ctx = ctx};
+    const struct walk walk = {.engine = e,
+        .cf = at->cf,
+        .id = at->id,
+        .snap = at->snap,
+        .visit = visit,
+        .ctx = ctx,
+        .is_shared = kl__is_shared_table_id(e, at->id)};
     return walk_shards(&walk, err);
 }
 
-/* Calls the original visitor only if the partition has no hot rows, because the first pass has visited the others. */
-static enum kl_rc visit_if_cold(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    const struct walk *hot = ctx;
-    struct kl_key part;
-    kl_key_partition(&part, scope, hot->id);
-    struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&part), .snap = hot->snap};
-    enum kl_rc rc = kl_kv_has(hot->engine->options.store, &o, err);
-    return rc == KL_E_NOT_FOUND ? hot->visit(hot->ctx, scope, err) : rc;
+/* Completes and runs a walk over hot and archived rows. Both are read at one snapshot. Otherwise a partition could be
+ * archived in between, and would not be visited. */
+static enum kl_rc walk_tiers(struct walk walk, struct kl_err *err) {
+    walk.cf = KL_CF_ROW;
+    walk.snap = kl_snapshot_take(walk.engine->options.store);
+    walk.has_segments = kl__may_have_segments(walk.engine, walk.id);
+    const enum kl_rc rc = walk_shards(&walk, err);
+    kl_snapshot_release(walk.engine->options.store, walk.snap);
+    return rc;
 }
 
-/* The passes over hot and archived rows use the same snapshot. Otherwise a partition could gain its first hot row or
- * lose its last one between them, and neither pass would visit it. */
 enum kl_rc kl__each_partition(
     struct kl_engine *e, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
-    struct walk hot = {.engine = e,
-        .cf = KL_CF_ROW,
-        .id = table,
-        .snap = kl_snapshot_take(e->options.store),
-        .visit = visit,
-        .ctx = ctx};
-    struct walk cold = hot;
-    cold.cf = KL_CF_SEG;
-    cold.visit = visit_if_cold;
-    cold.ctx = &hot;
-    enum kl_rc rc = walk_shards(&hot, err);
-    if (rc == KL_OK && kl__may_have_segments(e, table)) {
-        rc = walk_shards(&cold, err);
-    }
-    kl_snapshot_release(e->options.store, hot.snap);
-    return rc;
+    const bool is_shared = kl__is_shared_table_id(e, table);
+    return walk_tiers((struct walk){.engine = e, .id = table, .visit = visit, .ctx = ctx, .is_shared = is_shared}, err);
 }
 
 /* ---- checking whether a table has rows ---- */
@@ -139,28 +162,29 @@ static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struc
     return a->found ? KL_E_END : KL_OK;
 }
 
+/* Runs a search of all partitions, and sets *ret to whether it has found a row. The table need not be in the catalog. */
+static enum kl_rc search(struct row_search *a, kl__visit_partition *visit, bool *ret, struct kl_err *err) {
+    const struct walk walk = {.engine = a->engine,
+        .id = a->table->id,
+        .visit = visit,
+        .ctx = a,
+        .is_shared = kl__has_only_shared_keys(a->table)};
+    const enum kl_rc rc = a->found ? KL_OK : walk_tiers(walk, err);
+    *ret = a->found;
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
 enum kl_rc kl__table_any_row(struct kl_engine *e, struct kl_table *table, bool *ret, struct kl_err *err) {
     struct row_search a = {.engine = e, .table = table};
     for (unsigned s = 0; s < e->n_shards; s++) {
         a.found = a.found || kl__streams_any(e->shards[s].streams, table->id);
     }
-    enum kl_rc rc = a.found ? KL_OK : kl__each_partition(e, table->id, check_partition, &a, err);
-    if (rc != KL_OK && rc != KL_E_END) {
-        return rc;
-    }
-    *ret = a.found;
-    return KL_OK;
+    return search(&a, check_partition, ret, err);
 }
 
 enum kl_rc kl__table_has_other_users(
     struct kl_engine *e, struct kl_table *table, struct kl_slice user, bool *ret, struct kl_err *err) {
-    struct row_search a = {.engine = e, .table = table, .except = user};
-    enum kl_rc rc = kl__each_partition(e, table->id, check_partition, &a, err);
-    if (rc != KL_OK && rc != KL_E_END) {
-        return rc;
-    }
-    *ret = a.found;
-    return KL_OK;
+    return search(&(struct row_search){.engine = e, .table = table, .except = user}, check_partition, ret, err);
 }
 
 static enum kl_rc check_if_dropped(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
@@ -171,10 +195,7 @@ static enum kl_rc check_if_dropped(void *ctx, const struct kl_scope *scope, stru
 }
 
 enum kl_rc kl__table_has_dropped_users(struct kl_engine *e, struct kl_table *table, bool *ret, struct kl_err *err) {
-    struct row_search a = {.engine = e, .table = table};
-    enum kl_rc rc = kl__each_partition(e, table->id, check_if_dropped, &a, err);
-    *ret = a.found;
-    return rc == KL_E_END ? KL_OK : rc;
+    return search(&(struct row_search){.engine = e, .table = table}, check_if_dropped, ret, err);
 }
 
 /* Searches the partition's primary key entries, which exist for exactly the live rows, including archived ones. A table
@@ -191,13 +212,14 @@ static enum kl_rc probe_partition(void *ctx, const struct kl_scope *scope, struc
 bool kl__table_probe_other_users(struct kl_engine *e, struct kl_table *table, struct kl_slice user) {
     struct row_search a = {.engine = e, .table = table, .except = user};
     struct kl_err ignored = {0};
-    size_t scopes_left = PROBED_USERS;
+    size_t probes_left = 2 * PROBED_USERS; /* the start of a scope, and the table in it */
     struct walk walk = {.engine = e,
         .cf = table->n_pk > 0 ? KL_CF_PK : KL_CF_ROW,
         .id = table->id,
         .visit = probe_partition,
         .ctx = &a,
-        .scopes_left = &scopes_left,
+        .probes_left = &probes_left,
+        .is_shared = kl__has_only_shared_keys(table),
         .skips_shared = !kl_table_is_shared(table)};
     if (walk_shards(&walk, &ignored) == KL_OK && table->n_pk == 0) {
         walk.cf = KL_CF_SEG;

@@ -15,6 +15,7 @@
  *                 cursor u64 | group u16 */
 #include "storage/scan/scan_users.h"
 
+#include "kv/advance.h"
 #include "kv/key.h"
 #include "sql/exec/exec.h"
 #include "storage/rpc/peer_requests.h"
@@ -67,17 +68,6 @@ struct users_scan {
 
 static enum kl_rc count_step(struct users_scan *s, struct kl_err *err) {
     return s->steps++ % STEPS_PER_CHECK == 0 ? kl_deadline_check(s->partition.until, err) : KL_OK;
-}
-
-static bool is_before(struct kl_iter *it, const struct kl_key *key) {
-    return kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl_key_view(key)) < 0;
-}
-
-/* Moves forward to the first key that is at least `key`. An iterator that has failed keeps its error. */
-static void advance(struct kl_iter *it, const struct kl_key *key) {
-    if (is_before(it, key)) {
-        kl_iter_seek(it, kl_key_view(key));
-    }
 }
 
 /* Returns KL_OK if the iterator's key starts with `prefix`, and otherwise KL_E_END or the iterator's error. */
@@ -256,7 +246,7 @@ static enum kl_rc seek_table(struct users_scan *s, struct kl_iter *it, struct kl
         } else {
             return KL_OK;
         }
-        kl_iter_seek(it, kl_key_view(&next));
+        kl_iter_advance(it, kl_key_view(&next));
     }
     return kl_iter_status(it, err);
 }
@@ -315,8 +305,8 @@ static enum kl_rc next_partition(struct users_scan *s, struct kl_err *err) {
             return KL_OK;
         }
         kl_key_next_prefix(&s->prefix);
-        advance(s->rows, &s->prefix);
-        advance(s->segments, &s->prefix);
+        kl_iter_advance(s->rows, kl_key_view(&s->prefix));
+        kl_iter_advance(s->segments, kl_key_view(&s->prefix));
     }
 }
 
@@ -347,7 +337,7 @@ static enum kl_rc next_archived(struct users_scan *s, struct kl_slice *ret, int6
 
         struct kl_key mark;
         kl_key_row(&mark, &s->partition.scope, s->base.table->id, *ret_seq);
-        advance(s->marks, &mark);
+        kl_iter_advance(s->marks, kl_key_view(&mark));
         enum kl_rc rc = check_prefix(s->marks, &mark, err);
         if (rc != KL_OK) {
             return rc == KL_E_END ? KL_OK : rc;
@@ -382,7 +372,7 @@ static enum kl_rc next_encoded(struct users_scan *s, struct kl_slice *ret, int64
             }
             struct kl_key first_hot;
             kl_key_row(&first_hot, &s->partition.scope, s->base.table->id, s->segment.last_seq + 1);
-            advance(s->rows, &first_hot);
+            kl_iter_advance(s->rows, kl_key_view(&first_hot));
             s->phase = HOT_ROWS;
         }
         enum kl_rc rc = s->phase == REMOTE_ROWS ? next_remote(s, ret, ret_seq, err) : next_hot(s, ret, ret_seq, err);
@@ -660,8 +650,8 @@ static enum kl_rc open_cursor(struct cursor *c, struct kl_err *err) {
         t, &reader);
     c->scan->has_one_range = true;
     KL_TRY(open_local_range(c->scan, &scope, err));
-    advance(c->scan->rows, &from);
-    advance(c->scan->segments, &from);
+    kl_iter_advance(c->scan->rows, kl_key_view(&from));
+    kl_iter_advance(c->scan->segments, kl_key_view(&from));
     return KL_OK;
 }
 

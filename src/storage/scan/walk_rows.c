@@ -57,5 +57,6 @@ enum kl_rc kl__walk_rows(struct kl__row_walk *rows, struct kl_err *err) {
     rows->phases[1] = (struct kl__walk_phase){KL_CF_SEG, rows->table->id, .visit_partition = visit_segments};
     rows->walk.phases = rows->phases;
     rows->walk.n_phases = KL_LEN(rows->phases);
+    rows->walk.is_shared = kl__has_only_shared_keys(rows->table);
     return kl__walk_run(&rows->walk, err);
 }

@@ -1,5 +1,7 @@
 /* Resumable work on all partitions; see walk.h. */
 #include "storage/writer/walk.h"
+#include "catalog/sequence.h"
+#include "kv/advance.h"
 #include "kv/key.h"
 #include "storage/writer/shard_map.h"
 
@@ -181,11 +183,7 @@ static void skip_keys(struct kl__walk *walk, bool is_ahead) {
     struct kl_key end;
     kl_key_scope(&end, &walk->scope);
     kl_key_next_prefix(&end);
-    struct kl_slice target = kl_key_view(is_ahead ? &walk->prefix : &end);
-    kl_iter_next(walk->it); /* often sufficient, and much cheaper than a seek */
-    if (kl_iter_valid(walk->it) && kl_slice_cmp(kl_iter_key(walk->it), target) < 0) {
-        kl_iter_seek(walk->it, target);
-    }
+    kl_iter_advance(walk->it, kl_key_view(is_ahead ? &walk->prefix : &end));
 }
 
 /* Visits keys from the cursor on until the step is full, and moves the cursor. It is empty at the end of the shard. */
@@ -239,6 +237,15 @@ static enum kl_rc read_step(struct kl__walk *walk, const struct kl__walk_phase *
     return rc;
 }
 
+bool kl__has_only_shared_keys(const struct kl_table *t) {
+    return t != NULL && kl_table_is_shared(t) && !kl_table_is_sequence(t); /* a sequence can change its type */
+}
+
+bool kl__is_shared_table_id(struct kl_engine *e, uint32_t id) {
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    return kl__has_only_shared_keys(kl_cat_table_by_id(cat, id));
+}
+
 void kl__seek_shard(struct kl_iter *it, uint16_t shard) {
     const char prefix[] = {(char)(shard >> 8), (char)shard};
     kl_iter_seek(it, kl_slice(prefix, sizeof(prefix)));
@@ -257,15 +264,18 @@ uint16_t kl__shard_at(struct kl_iter *it) {
 /* Moves to the next shard that has keys in the phase's column family, or else to the next phase. Skipping a shard that
  * is empty now is the same as reading it now. */
 static enum kl_rc leave_shard(struct kl__walk *walk, struct kl_err *err) {
-    const struct kl_iter_options options = {.cf = walk->phases[walk->phase].cf, .snap = walk->fixed_snap};
-    struct kl_iter *it = kl_iter_new(walk->engine->options.store, &options);
-    kl__seek_shard(it, walk->shard + 1);
-    walk->shard = kl__shard_at(it);
-    if (walk->shard >= walk->engine->n_shards) {
-        walk->shard = KL_SHARD_SHARED;
-        walk->phase++;
+    uint16_t next = UINT16_MAX;
+    if (!walk->is_shared) {
+        const struct kl_iter_options options = {.cf = walk->phases[walk->phase].cf, .snap = walk->fixed_snap};
+        struct kl_iter *it = kl_iter_new(walk->engine->options.store, &options);
+        kl__seek_shard(it, walk->shard + 1);
+        next = kl__shard_at(it);
+        KL_TRY(kl_iter_end(it, KL_OK, err));
     }
-    return kl_iter_end(it, KL_OK, err);
+    const bool is_last = next >= walk->engine->n_shards;
+    walk->shard = is_last ? KL_SHARD_SHARED : next;
+    walk->phase += is_last;
+    return KL_OK;
 }
 
 /* Reads and commits one step, or deletes the position after the last one. */

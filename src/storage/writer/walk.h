@@ -35,6 +35,7 @@ struct kl__walk {
     uint64_t number;
     const struct kl__walk_phase *phases;
     size_t n_phases;
+    bool is_shared;                  /* the keys are in the shared scope, so the users' shards are skipped */
     const struct kl_deadline *until; /* may be NULL */
     struct kl_snapshot *fixed_snap;  /* snapshot for all steps, or NULL */
     /* Runs in place of kl__walk_step and calls it, for example to hold a lock or to report progress. */
@@ -64,6 +65,11 @@ struct kl__walk {
     bool is_saved;
     unsigned unsaved_steps;
 };
+
+/* Returns true if all keys of the table and its indexes are in the shared scope. Accepts NULL, for an unknown table. */
+bool kl__has_only_shared_keys(const struct kl_table *t);
+/* Works like kl__has_only_shared_keys for an id in the current catalog. */
+bool kl__is_shared_table_id(struct kl_engine *e, uint32_t id);
 
 /* Moves an iterator without a prefix to the first key of the shard, or of the next shard that has keys. */
 void kl__seek_shard(struct kl_iter *it, uint16_t shard);

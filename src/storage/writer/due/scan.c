@@ -296,6 +296,7 @@ static enum kl_rc scan_table(struct kl__due_scan *scan, struct step *step, struc
     step->walk = scan->walk;
     step->walk.phases = phases;
     step->walk.n_phases = KL_LEN(phases);
+    step->walk.is_shared = kl__is_shared_table_id(step->walk.engine, scan->table);
     step->walk.apply = apply_items;
     enum kl_rc rc = kl__walk_step(&step->walk, err);
     step->walk.phases = NULL;
