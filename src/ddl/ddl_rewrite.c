@@ -21,7 +21,7 @@ struct rewrite {
     const struct kl_table *table; /* table definition before the statement */
     struct kl_alter alter;        /* schema change that is being applied */
     const struct kl_index *index; /* index of `table` that is being created again */
-    const char *sql;              /* text of the UPDATE that is being executed */
+    struct kl_bound update;       /* the UPDATE that is being executed, with one plan for all partitions */
 };
 
 /* ---- steps ---- */
@@ -66,10 +66,10 @@ static void skip_checks(const struct rewrite *x, const struct kl_plan *p) {
 }
 
 /* Binds the UPDATE without a source query, so that the expression can see only the row that is being updated. */
-static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, struct kl_bound *ret, struct kl_err *err) {
+static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, const char *sql, struct kl_err *err) {
     const struct kl_sql_ctx ctx = {
         .cat = kl__writer_current()->cat, .session = s, .forbids_source_query = true, .skips_triggers = true};
-    enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(x->sql), NULL, 0, x->ddl->run->request->arena, ret, err);
+    enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, x->ddl->run->request->arena, &x->update, err);
     err->position = 0;
     return rc;
 }
@@ -101,20 +101,17 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     const struct kl_session session =
         session_of(x, is_other_user ? kl_arena_dup(r->request->arena, scope->user) : caller);
     struct kl__context as = r->ctx;
-    struct kl_bound update;
+    const struct kl_plan *plan = x->update.plan;
     as.session = &session;
     as.last_ids = NULL;
     KL_TRY_ALLOC(session.user.ptr != NULL, err);
-    KL_TRY(bind_update(x, &session, &update, err));
-    struct kl__write write = {.ctx = &as, .bound = &update};
-    enum kl_rc rc = kl__workspace_open(x->ddl->ws, update.plan->table, session.user, err);
+    struct kl__write write = {.ctx = &as, .bound = &x->update};
+    enum kl_rc rc = kl__workspace_open(x->ddl->ws, plan->table, session.user, err);
     if (rc == KL_OK) {
-        skip_checks(x, update.plan);
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope->shard), err);
     }
-    const bool lacks_host = rc == KL_E_UNSUPPORTED && update.plan->uses & KL_USES_STATEMENTS;
+    const bool lacks_host = rc == KL_E_UNSUPPORTED && plan->uses & KL_USES_STATEMENTS;
     kl__write_deinit(&write);
-    kl_bound_release(&update);
     kl_arena_reset(&w->scratch);
     if (lacks_host) {
         kl_err_clear(err);
@@ -135,14 +132,10 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
 /* Runs UPDATE ... SET `assignments` on every partition. `assignments` is NULL if allocating it failed. */
 static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_err *err) {
     const struct kl_session session = session_of(x, x->ddl->stmt->session.user);
-    struct kl_bound tried; /* bound up front, so that an invalid expression is rejected even if the table is empty */
-    x->sql = assignments == NULL
-                 ? NULL
-                 : kl_arena_printf(x->ddl->run->request->arena, "UPDATE \"%s\".\"%s\" SET %s WHERE TRUE", x->table->ns,
-                       x->table->name, assignments);
-    KL_TRY_ALLOC(x->sql != NULL, err);
-    KL_TRY(bind_update(x, &session, &tried, err));
-    kl_bound_release(&tried);
+    KL_TRY_ALLOC(assignments != NULL, err);
+    const char *sql = kl_arena_printf(x->ddl->run->request->arena, "UPDATE \"%s\".\"%s\" SET %s WHERE TRUE",
+        x->table->ns, x->table->name, assignments);
+    KL_TRY_ALLOC(sql != NULL, err);
 
     /* Filling a new column is an ordinary change in the history, whose actor is the statement's user. */
     const struct kl__stmt *s = x->ddl->stmt;
@@ -151,7 +144,12 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
     } else if (kl__keeps_history(x->table, &s->session)) {
         KL_TRY(kl__journal_begin(kl__writer_current(), &s->session, err));
     }
-    return kl__ddl_each_partition(x->ddl, x->table->id, update_partition, x, err);
+
+    KL_TRY(bind_update(x, &session, sql, err));
+    skip_checks(x, x->update.plan);
+    const enum kl_rc rc = kl__ddl_each_partition(x->ddl, x->table->id, update_partition, x, err);
+    kl_bound_release(&x->update);
+    return rc;
 }
 
 /* ---- the two forms ---- */

@@ -19,9 +19,12 @@ bool kl__workspace_has_ddl(const struct kl__workspace *ws) {
 }
 
 /* Switches a partition and its recorded changes to a newer table definition. Rows are read and published with the
- * newest definition, which can also decode older schema versions. */
-static void use_table(struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_table *now) {
-    for (size_t i = 0; i < ws->writer.n_changes; i++) {
+ * newest definition, which can also decode older schema versions. `switched` is the set of tables whose changes, in all
+ * partitions, the caller has switched already. */
+static void use_table(
+    struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_table *now, struct kl_map *switched) {
+    const bool is_first = kl_map_put(switched, kl_slice(&now->id, sizeof(now->id)), now) == NULL;
+    for (size_t i = 0; is_first && i < ws->writer.n_changes; i++) {
         struct kl_change *c = &ws->writer.changes[i];
         c->table = c->table->id == now->id ? now : c->table;
     }
@@ -59,7 +62,9 @@ static size_t count_unvalidated(const struct kl_table *t) {
     return n;
 }
 
-bool kl__txn_follow_table(struct kl__workspace *ws, struct kl__txn_partition *p, const struct kl_cat *cat) {
+/* Switches a partition to the table's definition in `cat`. Returns false if that is incompatible. */
+static bool follow_table(
+    struct kl__workspace *ws, struct kl__txn_partition *p, const struct kl_cat *cat, struct kl_map *switched) {
     struct kl_table *old = p->committed_table, *now = kl_cat_table_by_id(cat, p->table->id);
     if (now == old) {
         return true;
@@ -76,7 +81,7 @@ bool kl__txn_follow_table(struct kl__workspace *ws, struct kl__txn_partition *p,
         return false;
     }
 
-    use_table(ws, p, now);
+    use_table(ws, p, now, switched);
     kl_table_ref(now);
     kl_table_unref(old);
     p->committed_table = now;
@@ -84,15 +89,26 @@ bool kl__txn_follow_table(struct kl__workspace *ws, struct kl__txn_partition *p,
     return true;
 }
 
+enum kl_rc kl__txn_follow_tables(struct kl__workspace *ws, const struct kl_cat *cat) {
+    kl_auto_map switched = {0};
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (kl__txn_depends_on(p) && !follow_table(ws, p, cat, &switched)) {
+            return KL_E_STALE_PLAN;
+        }
+    }
+    return KL_OK;
+}
+
 /* Updates the partitions to the table definitions in the transaction's current catalog. If another transaction has
  * changed a table that this one depends on, the old definition is kept so that the next validation fails. */
 static void refresh_tables(struct kl__workspace *ws) {
+    kl_auto_map switched = {0};
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         uint32_t id = p->table->id;
         struct kl_table *now = kl_cat_table_by_id(ws->cat, id);
         struct kl_table *committed = ws->own != NULL ? kl_cat_table_by_id(kl_catalog_base(ws->own), id) : now;
         if (now != NULL && now != p->table && (committed == p->committed_table || !kl__txn_depends_on(p))) {
-            use_table(ws, p, now);
+            use_table(ws, p, now, &switched);
         }
         if (committed != p->committed_table && !kl__txn_depends_on(p)) {
             kl_table_unref(p->committed_table);
@@ -194,26 +210,23 @@ bool kl__workspace_created_table(const struct kl__workspace *ws, uint32_t table)
 
 struct unopened_visit {
     const struct kl__workspace *ws;
-    uint32_t table;
+    const struct kl_table *table; /* NULL if the transaction has opened none of the table's partitions */
     kl__visit_partition *visit;
     void *ctx;
 };
 
 static enum kl_rc visit_unopened(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct unopened_visit *o = ctx;
-    for (const struct kl__txn_partition *p = o->ws->partitions; p != NULL; p = p->next) {
-        if (p->table->id == o->table && kl_slice_eq(p->scope.user, scope->user)) {
-            return KL_OK;
-        }
-    }
-    return o->visit(o->ctx, scope, err);
+    const bool is_open = o->table != NULL && kl__txn_has_partition(o->ws, o->table, scope->user);
+    return is_open ? KL_OK : o->visit(o->ctx, scope, err);
 }
 
 enum kl_rc kl__workspace_each_partition(
     struct kl__workspace *ws, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
-    struct unopened_visit unopened_visit = {ws, table, visit, ctx};
+    struct unopened_visit unopened_visit = {.ws = ws, .visit = visit, .ctx = ctx};
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         if (p->table->id == table) {
+            unopened_visit.table = p->table;
             KL_TRY(visit(ctx, &p->scope, err));
         }
     }

@@ -92,6 +92,8 @@ struct kl__workspace {
     struct kl__shard *shards;
     struct kl_arena arena; /* holds the entries of `partitions` */
     struct kl__txn_partition *partitions;
+    size_t n_partitions;
+    struct kl_map partition_map; /* indexes `partitions` if there are many (partition.c) */
     struct kl__seq_set replaced; /* row versions replaced by the transaction's first n_noted row changes */
     size_t n_noted;
     struct kl__locked_row *locked_rows;
@@ -124,6 +126,8 @@ struct kl__workspace {
 };
 
 /* ---- partition.c ---- */
+/* Returns true if the transaction has opened the user's partition of the table. */
+bool kl__txn_has_partition(const struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user);
 /* Returns the partition of a change. `last` is the partition of the previous change, which is tried first, or NULL. */
 struct kl__txn_partition *kl__txn_partition_of(
     const struct kl__workspace *ws, const struct kl_change *c, struct kl__txn_partition *last);
@@ -148,9 +152,9 @@ size_t kl__txn_count_items(const struct kl__workspace *ws);
 enum kl_rc kl__txn_refresh_catalog(struct kl__workspace *ws, struct kl_err *err);
 /* Returns a value that changes if the foreign keys that reference t may have changed. */
 uint64_t kl__txn_children_digest(const struct kl_cat *cat, const struct kl_table *t);
-/* Switches a partition to its table's definition in the committed catalog `cat`. Returns false, and changes nothing, if
- * the difference could invalidate what the transaction has done there. */
-bool kl__txn_follow_table(struct kl__workspace *ws, struct kl__txn_partition *p, const struct kl_cat *cat);
+/* Switches the partitions that the transaction depends on to their tables' definitions in the committed catalog `cat`.
+ * Returns KL_E_STALE_PLAN if a difference could invalidate what the transaction has done in one of them. */
+enum kl_rc kl__txn_follow_tables(struct kl__workspace *ws, const struct kl_cat *cat);
 /* Rolls the transaction's private catalog back to the saved state s, or closes it if it was created after s was
  * saved. */
 void kl__txn_restore_definitions(struct kl__workspace *ws, struct kl_catalog_state *s);

@@ -1,11 +1,13 @@
 /* Tracks the partitions that a transaction reads or writes, its read set in each, and its private copies of their
  * shards. */
+#include "kv/key.h"
 #include "txn/internal.h"
 #include "txn/validate.h"
 
 /* maximum number of the current request's changes to search; with more, every partition is assumed to be written */
 #define MAX_SEARCHED_CHANGES 4096
 #define ENTRY_READS_MAX 4096 /* the writer thread validates each of them */
+#define LISTED_MAX 16        /* a transaction with more partitions finds them in a hash table */
 #define OLD_SNAPSHOT_NS ((int64_t)60 * 1000000000)
 
 struct kl__partition kl__txn_partition(
@@ -30,18 +32,46 @@ static bool is_of(const struct kl__txn_partition *p, uint32_t table, struct kl_s
     return p->table->id == table && (p->table->type == KL_TABLE_SHARED || kl_slice_eq(p->scope.user, user));
 }
 
-static struct kl__txn_partition *find_partition(const struct kl__workspace *ws, uint32_t table, struct kl_slice user) {
+/* Returns a partition's key in ws->partition_map, which is stored in `out`. */
+static struct kl_slice map_key(const struct kl_table *t, struct kl_slice user, struct kl_key *out) {
+    out->len = 0;
+    kl_key_append_be32(out, t->id);
+    kl_key_append(out, t->type == KL_TABLE_SHARED ? KL_SLICE_NONE : user);
+    return kl_key_view(out);
+}
+
+static struct kl__txn_partition *find_partition(
+    const struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user) {
+    if (ws->n_partitions > LISTED_MAX) {
+        struct kl_key key;
+        return kl_map_get(&ws->partition_map, map_key(t, user, &key));
+    }
     struct kl__txn_partition *p = ws->partitions;
-    while (p != NULL && !is_of(p, table, user)) {
+    while (p != NULL && !is_of(p, t->id, user)) {
         p = p->next;
     }
     return p;
 }
 
+/* Adds a partition to the list, and to the hash table once that is in use. */
+static void add_partition(struct kl__workspace *ws, struct kl__txn_partition *p) {
+    p->next = ws->partitions;
+    ws->partitions = p;
+    ws->n_partitions++;
+    for (; ws->n_partitions > LISTED_MAX && p != NULL && ws->partition_map.count < ws->n_partitions; p = p->next) {
+        struct kl_key key;
+        kl_map_put(&ws->partition_map, map_key(p->table, p->scope.user, &key), p);
+    }
+}
+
+bool kl__txn_has_partition(const struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user) {
+    return find_partition(ws, t, user) != NULL;
+}
+
 struct kl__txn_partition *kl__txn_partition_of(
     const struct kl__workspace *ws, const struct kl_change *c, struct kl__txn_partition *last) {
     bool same = last != NULL && is_of(last, c->table->id, c->user);
-    struct kl__txn_partition *p = same ? last : find_partition(ws, c->table->id, c->user);
+    struct kl__txn_partition *p = same ? last : find_partition(ws, c->table, c->user);
     KL_ASSERT(p != NULL);
     return p;
 }
@@ -61,7 +91,7 @@ struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id) {
 enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err) {
     KL_ASSERT(ws->snap != NULL);
     struct kl_table *now = kl_cat_table_by_id(ws->cat, t->id);
-    struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    struct kl__txn_partition *p = find_partition(ws, t, user);
     if (p != NULL) {
         p->ddl_only = false;
         return KL_OK;
@@ -74,8 +104,7 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     if (p == NULL || (owner.ptr == NULL && user.len > 0)) {
         return kl_fail_memory(err);
     }
-    *p = (struct kl__txn_partition){.next = ws->partitions,
-        .table = now,
+    *p = (struct kl__txn_partition){.table = now,
         .user = owner,
         .scope = kl_table_scope(now, owner, ws->engine->user_shards)};
     KL_TRY(kl__txn_sync_partition(ws, p, ws->snap, err));
@@ -91,14 +120,14 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     if (p->committed_table != NULL) {
         kl_table_ref(p->committed_table);
     }
-    ws->partitions = p;
+    add_partition(ws, p);
     kl__txn_open_shard(ws, p->scope.shard);
     return KL_OK;
 }
 
 enum kl_rc kl__workspace_note_ddl(
     struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err) {
-    if (find_partition(ws, t->id, user) == NULL) {
+    if (find_partition(ws, t, user) == NULL) {
         KL_TRY(kl__workspace_open(ws, t, user, err));
         ws->partitions->ddl_only = true;
     }
@@ -112,7 +141,7 @@ enum kl_rc kl__workspace_note_ddl(
  * write batches without any recorded row change. */
 bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct kl_slice user) {
     const struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
-    const struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    const struct kl__txn_partition *p = find_partition(ws, t, user);
     bool written =
         kl__workspace_has_ddl(ws) || (p != NULL && p->written) || w->n_changes > ws->n_left + MAX_SEARCHED_CHANGES;
     for (size_t i = ws->n_left; !written && i < w->n_changes; i++) {
@@ -124,7 +153,7 @@ bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct 
 
 enum kl_rc kl__workspace_require_fresh(
     struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user, struct kl_err *err) {
-    const struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    const struct kl__txn_partition *p = find_partition(ws, t, user);
     KL_ASSERT(p != NULL);
     const struct kl__partition then = kl__txn_partition(ws, p, ws->snap), now = kl__txn_partition(ws, p, NULL);
     int64_t seen, newest;
@@ -143,7 +172,7 @@ bool kl__workspace_take_stale(struct kl__workspace *ws) {
 }
 
 void kl__workspace_reads(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user) {
-    struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    struct kl__txn_partition *p = find_partition(ws, t, user);
     KL_ASSERT(p != NULL);
     p->read = true;
 }
@@ -160,7 +189,7 @@ static enum kl_rc add_entry(struct kl__workspace *ws, const struct kl__txn_parti
 
 enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
     const struct kl_val *vals, struct kl_err *err) {
-    const struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    const struct kl__txn_partition *p = find_partition(ws, t, user);
     struct kl__writer *w = &ws->writer;
     struct kl_key key;
     KL_ASSERT(p != NULL);
@@ -176,7 +205,7 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
 
 enum kl_rc kl__workspace_reads_entry(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
     enum kl_cf cf, const struct kl_key *key, struct kl_err *err) {
-    struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    struct kl__txn_partition *p = find_partition(ws, t, user);
     KL_ASSERT(p != NULL);
     p->read |= ++ws->n_entry_reads > ENTRY_READS_MAX;
     return p->read ? KL_OK : add_entry(ws, p, cf, key, err);

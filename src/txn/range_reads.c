@@ -196,7 +196,7 @@ enum kl_rc kl__txn_validate_ranges(const struct kl__workspace *ws, const struct 
     if (ranges == NULL) {
         return KL_OK;
     }
-    if (p->table != p->committed_table) { /* other transactions can only append columns (kl__txn_follow_table) */
+    if (p->table != p->committed_table) { /* other transactions can only append columns (kl__txn_follow_tables) */
         return KL_E_CONFLICT;
     }
 

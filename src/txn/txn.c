@@ -47,6 +47,7 @@ static void free_workspace(struct kl__workspace *ws) {
         kl_table_unref(p->table);
         kl_table_unref(p->committed_table);
     }
+    kl_map_deinit(&ws->partition_map);
     kl__writer_buffers_deinit(&ws->writer);
     kl_arena_deinit(&ws->arena);
     kl_cat_release(ws->cat);

@@ -514,16 +514,6 @@ enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_
 
 /* ---- the whole validation ---- */
 
-/* Returns KL_E_STALE_PLAN if a table that the transaction depends on has an incompatible new definition. */
-static enum kl_rc check_tables(struct kl__workspace *ws, const struct kl_cat *cat) {
-    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        if (kl__txn_depends_on(p) && !kl__txn_follow_table(ws, p, cat)) {
-            return KL_E_STALE_PLAN;
-        }
-    }
-    return KL_OK;
-}
-
 /* Returns the committed catalog. Returns NULL on an event loop if that would wait for the commit of a change. */
 static struct kl_cat *acquire_catalog(const struct kl__workspace *ws) {
     struct kl_catalog *catalog = ws->engine->options.catalog;
@@ -538,7 +528,7 @@ void kl__workspace_checks_all_users(struct kl__workspace *ws) { ws->n_checks_of_
 static enum kl_rc validate_dependencies(
     struct validation *l, const struct kl_cat *cat, struct kl_snapshot *snap, struct kl_err *err) {
     /* The tables come first, because the new rows may have been written under newer definitions. */
-    KL_TRY(check_tables(l->ws, cat));
+    KL_TRY(kl__txn_follow_tables(l->ws, cat));
     if (snap != NULL && !kl_recent_has_commit(l->ws->engine->options.store, l->ws->validated_commit)) {
         return KL_OK;
     }
