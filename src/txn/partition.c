@@ -104,9 +104,8 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     if (p == NULL || (owner.ptr == NULL && user.len > 0)) {
         return kl_fail_memory(err);
     }
-    *p = (struct kl__txn_partition){.table = now,
-        .user = owner,
-        .scope = kl_table_scope(now, owner, ws->engine->user_shards)};
+    *p = (struct kl__txn_partition){
+        .table = now, .user = owner, .scope = kl_table_scope(now, owner, ws->engine->user_shards)};
     KL_TRY(kl__txn_sync_partition(ws, p, ws->snap, err));
     if (kl_clock_mono_ns() - ws->snap_ns > OLD_SNAPSHOT_NS) {
         p->horizon = 0; /* makes validation check whether tombstones newer than the snapshot have been removed */

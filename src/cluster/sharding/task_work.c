@@ -30,7 +30,7 @@ static enum kl_rc run_job(struct kl__task *t, struct kl_err *err) {
         .kind = t->job->type, .table = t->job->table, .parameters = KL_S("{}"), .key = kl_slice_str(t->job->id)};
     struct kl__job *listed = NULL;
     pthread_mutex_lock(&e->jobs->lock);
-    const struct kl__known_kind *known = kl__job_kind_of(e->jobs, t->job);
+    const struct kl__known_kind *known = kl__job_kind_named(e->jobs, t->job->type);
     pthread_mutex_unlock(&e->jobs->lock);
     if (known == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "job type \"%s\" requires a newer version of KalamDB", t->job->type);

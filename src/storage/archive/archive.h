@@ -14,9 +14,9 @@ extern const struct kl__job_kind kl__compact_kind; /* job that merges a table's 
 void kl__cleanup_record(struct kl_batch *b, uint32_t table);
 /* Adds the deletion of a table's or index's cleanup record to the batch. */
 void kl__cleanup_unrecord(struct kl_batch *b, uint32_t table);
-/* Queues the cleanup job for a dropped table or index. `before` is a catalog snapshot that still contains the table,
- * used to describe the job, or NULL. */
-void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat *before);
+/* Queues the cleanup job for a dropped table or index. `t` is the last definition of that table, or of the index's
+ * table. If it is NULL, the job searches the keys of all users. */
+void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_table *t);
 /* Writes the id of the cleanup job for a table or index to `out`. */
 void kl__cleanup_job_id(uint32_t table, char out[KL__JOB_ID_BYTES]);
 /* Queues a cleanup job for each cleanup record in the snapshot. */

@@ -199,12 +199,12 @@ void kl__cleanup_job_id(uint32_t table, char out[KL__JOB_ID_BYTES]) {
     snprintf(out, KL__JOB_ID_BYTES, "CL-%012x", table);
 }
 
-/* The job's description names the dropped table if `before` contains it. For an index, or for a job that is resumed at
+/* The job's description names a dropped table. For an index, or for a job that is resumed at
  * startup, the description contains only the object's id. */
-void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat *before) {
-    const struct kl_table *t = before != NULL ? kl_cat_table_by_id(before, table) : NULL;
+void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_table *t) {
+    const bool is_index = t != NULL && t->id != table;
     char id[KL__JOB_ID_BYTES], parameters[256], key[256] = "";
-    if (t != NULL) {
+    if (t != NULL && !is_index) {
         snprintf(parameters, sizeof(parameters), "{\"table_id\":\"%s\",\"id\":%u}", t->qualified.ptr, table);
         snprintf(key, sizeof(key), "drop-%s-%s", t->ns, t->name);
     } else {
@@ -214,13 +214,9 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat 
     struct kl__job_request r = {
         .kind = "cleanup", .table = table, .parameters = kl_slice_str(parameters), .key = kl_slice_str(key)};
     if (kl__has_only_shared_keys(t)) {
-        r.subject = KL_S(SHARED_SUBJECT);
-    }
-    for (size_t i = 0; t == NULL && before != NULL && i < kl_cat_n_tables(before); i++) {
-        if (kl_table_index(kl_cat_table_at(before, i), table) != NULL) {
-            t = kl_cat_table_at(before, i);
-            r.subject = kl_slice_str(kl__has_only_shared_keys(t) ? SHARED_INDEX_SUBJECT : INDEX_SUBJECT);
-        }
+        r.subject = kl_slice_str(is_index ? SHARED_INDEX_SUBJECT : SHARED_SUBJECT);
+    } else if (is_index) {
+        r.subject = KL_S(INDEX_SUBJECT);
     }
 
     /* An erasure finds the dropped SHARED rows only through their jobs. Users cannot drop such tables. */

@@ -14,24 +14,25 @@
 #define CRASHES_MAX 5
 #define RETRY_DELAY_MAX_MS 3600000ll
 
-/* Returns the oldest job that can run now, or NULL. After a job for users, prefers the oldest other job. *ret_due_ns
- * receives the time at which the next delayed job is due, or INT64_MAX. */
+static struct kl__job *older_of(struct kl__job *a, struct kl__job *b) {
+    return a == NULL || (b != NULL && b->number < a->number) ? b : a;
+}
+
+/* Returns the oldest job that can run now, or NULL. After a job for users, prefers the oldest other job. If there is
+ * none, *ret_due_ns receives the time at which the next delayed job is due, or INT64_MAX. */
 static struct kl__job *pick_job(struct kl__jobs *j, int64_t *ret_due_ns) {
     struct kl__job *oldest = NULL, *oldest_other = NULL;
     int64_t now_ns = kl_clock_mono_ns();
     *ret_due_ns = INT64_MAX;
-    for (struct kl__job *job = j->started ? j->newest : NULL; job != NULL; job = job->next) {
-        const struct kl__known_kind *k = kl__job_waits(job) ? kl__job_kind_of(j, job) : NULL;
-        if (k == NULL || (k->kind->max_concurrent > 0 && k->running >= k->kind->max_concurrent)) {
-            continue;
-        }
-        if (job->due_ns > now_ns) {
+    for (const struct kl__known_kind *k = j->kinds; j->started && k < j->kinds + j->n_kinds; k++) {
+        const bool is_full = k->kind->max_concurrent > 0 && k->running >= k->kind->max_concurrent;
+        struct kl__job *job = is_full ? NULL : TAILQ_FIRST(&k->waiting.jobs);
+        for (; job != NULL && job->due_ns > now_ns; job = TAILQ_NEXT(job, queued)) {
             *ret_due_ns = KL_MIN(*ret_due_ns, job->due_ns);
-            continue;
         }
-        oldest = job;
+        oldest = older_of(oldest, job);
         if (!k->kind->is_for_users) {
-            oldest_other = job;
+            oldest_other = older_of(oldest_other, job);
         }
     }
     return j->was_users_turn && oldest_other != NULL ? oldest_other : oldest;
@@ -80,14 +81,14 @@ static void update_status(
         return;
     }
     if ((rc == KL_OK && job->is_deferred) || (rc != KL_OK && rc != KL_E_UNCHANGED && will_resume)) {
-        job->status = KL__JOB_QUEUED;
+        kl__job_set_status(job, KL__JOB_QUEUED);
         return;
     }
     if (is_transient(rc) && k->retried && job->retries < j->engine->options.job_retries) {
-        job->status = KL__JOB_RETRYING;
+        kl__job_set_status(job, KL__JOB_RETRYING);
         job->due_ns = kl_clock_mono_ns() + kl__job_retry_delay_ms(j->engine, job->retries++) * 1000000;
     } else {
-        job->status = final_status(rc);
+        kl__job_set_status(job, final_status(rc));
         job->finished_us = job->updated_us;
     }
     if (rc != KL_OK && rc != KL_E_UNCHANGED) {
@@ -129,7 +130,7 @@ static enum kl_rc run_kind(struct kl__jobs *j, const struct kl__job_kind *k, str
 /* Runs a job and records its state before and after. The caller holds the lock, which is released while the job runs.
  * The job may have been freed when this returns. */
 static void run_job(struct kl__jobs *j, struct kl__job *job) {
-    struct kl__known_kind *known = kl__job_kind_of(j, job);
+    struct kl__known_kind *known = kl__job_kind_named(j, job->type);
     const struct kl__job_kind *k = known->kind;
     struct kl_err err;
     enum kl_rc rc = KL_OK;
@@ -138,7 +139,7 @@ static void run_job(struct kl__jobs *j, struct kl__job *job) {
     j->was_users_turn = k->is_for_users;
     job->busy = true;
     job->is_deferred = false;
-    job->status = KL__JOB_RUNNING;
+    kl__job_set_status(job, KL__JOB_RUNNING);
     job->node = j->engine->cluster != NULL ? (uint16_t)j->engine->options.server_info.node_id : 0;
     job->started_us = job->updated_us = kl_clock_wall_us();
     job->message[0] = '\0';

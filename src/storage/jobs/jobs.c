@@ -22,72 +22,26 @@
 
 /* ---- the job list; the caller holds the lock ---- */
 
-static struct kl__known_kind *kind_of(struct kl__jobs *j, const char *name) {
-    for (size_t i = 0; i < j->n_kinds; i++) {
-        if (strcmp(j->kinds[i].kind->name, name) == 0) {
-            return &j->kinds[i];
-        }
-    }
-    return NULL;
-}
-
-struct kl__known_kind *kl__job_kind_of(struct kl__jobs *j, const struct kl__job *job) {
-    return kind_of(j, job->type);
-}
-
 static bool has_ended(const struct kl__job *job) { return job->status >= KL__JOB_COMPLETED && !job->busy; }
-
-static struct kl__job *find_job(struct kl__jobs *j, struct kl_slice id) {
-    struct kl__job *job = j->newest;
-    while (job != NULL && !kl_slice_eq_str(id, job->id)) {
-        job = job->next;
-    }
-    return job;
-}
-
-static void add_job(struct kl__jobs *j, struct kl__job *job) {
-    job->jobs = j;
-    job->next = j->newest;
-    j->newest = job;
-}
-
-static void drop_job(struct kl__jobs *j, struct kl__job *job) {
-    struct kl__job **at = &j->newest;
-    while (*at != job) {
-        at = &(*at)->next;
-    }
-    *at = job->next;
-    kl__job_free(job);
-}
 
 /* Returns the number of unfinished jobs at which a new job of this kind is rejected. Accepts NULL. */
 static size_t queue_limit(const struct kl__known_kind *k) {
     return k != NULL && k->kind->is_for_users ? KL__JOBS_WAITING_MAX / 4 * 3 : KL__JOBS_WAITING_MAX;
 }
 
-static size_t count_unfinished(const struct kl__jobs *j) {
-    size_t n = 0;
-    for (const struct kl__job *job = j->newest; job != NULL; job = job->next) {
-        n += !has_ended(job);
-    }
-    return n;
-}
+static size_t count_unfinished(const struct kl__jobs *j) { return j->by_id.count - j->finished.n; }
 
-/* Frees finished jobs that exceed the retention limits, and appends the keys of their records to `expired`. */
-static void drop_old(struct kl__jobs *j, struct kl_buf *expired) {
+/* Frees finished jobs that exceed the retention limits, and appends the keys of their records to `expired`. Stops at
+ * the oldest job that stays, unless `checks_all` is true. */
+static void drop_old(struct kl__jobs *j, bool checks_all, struct kl_buf *expired) {
     int64_t before_us = kl_clock_wall_us() - KL__JOBS_RETENTION_DAYS * KL_US_PER_DAY;
-    size_t n_finished = 0;
-    for (struct kl__job **at = &j->newest; *at != NULL;) {
-        struct kl__job *job = *at;
-        bool stays = n_finished < KL__JOBS_FINISHED_MAX && job->finished_us >= before_us;
-        if (!has_ended(job) || stays) {
-            n_finished += has_ended(job);
-            at = &job->next;
-            continue;
+    for (struct kl__job *job = TAILQ_FIRST(&j->finished.jobs), *next; job != NULL; job = next) {
+        bool stays = j->finished.n <= KL__JOBS_FINISHED_MAX && job->finished_us >= before_us;
+        next = stays && !checks_all ? NULL : TAILQ_NEXT(job, queued);
+        if (!stays && has_ended(job)) {
+            kl__job_put_key(job, expired);
+            kl__job_drop(job);
         }
-        kl__job_put_key(job, expired);
-        *at = job->next;
-        kl__job_free(job);
     }
 }
 
@@ -140,7 +94,7 @@ static enum kl_rc run_saving(struct kl__jobs *j, struct saving *x, bool bounded,
 
 /* Records whether the job with this id, if it still exists, is being replicated. Does nothing outside a cluster. */
 static void set_replicating(struct kl__jobs *j, const char *id, bool is_replicating) {
-    struct kl__job *job = j->engine->cluster != NULL ? find_job(j, kl_slice_str(id)) : NULL;
+    struct kl__job *job = j->engine->cluster != NULL ? kl__job_find(j, kl_slice_str(id)) : NULL;
     if (job != NULL) {
         job->is_replicating = is_replicating;
     }
@@ -148,7 +102,7 @@ static void set_replicating(struct kl__jobs *j, const char *id, bool is_replicat
 
 enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl_err *err) {
     struct saving x = {.end.table = job->table};
-    const struct kl__known_kind *k = kind_of(j, job->type);
+    const struct kl__known_kind *k = kl__job_kind_named(j, job->type);
     /* A job kind with a `forget` callback stores a separate record of the pending work, so the ordinary job record is
      * written only when the job has finished. */
     bool has_own_record = k != NULL && k->kind->forget != NULL;
@@ -164,7 +118,7 @@ enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl
     char id[KL__JOB_ID_BYTES];
     memcpy(id, job->id, sizeof(id));
     if (has_ended(job)) {
-        drop_old(j, &x.expired); /* may free this job */
+        drop_old(j, false, &x.expired); /* may free this job */
     }
     set_replicating(j, id, true);
     enum kl_rc rc = run_saving(j, &x, is_new, err);
@@ -174,8 +128,14 @@ enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl
 
 void kl__job_register(struct kl__jobs *j, const struct kl__job_kind *k) {
     pthread_mutex_lock(&j->lock);
-    KL_ASSERT(j->n_kinds < KL__JOB_KINDS_MAX && kind_of(j, k->name) == NULL);
-    j->kinds[j->n_kinds++] = (struct kl__known_kind){.kind = k};
+    KL_ASSERT(j->n_kinds < KL__JOB_KINDS_MAX && kl__job_kind_named(j, k->name) == NULL);
+    struct kl__known_kind *known = &j->kinds[j->n_kinds++];
+    *known = (struct kl__known_kind){.kind = k, .waiting.jobs = TAILQ_HEAD_INITIALIZER(known->waiting.jobs)};
+    for (struct kl__job *job = j->newest; job != NULL; job = job->next) {
+        if (job->queue == NULL) {
+            kl__job_set_status(job, job->status); /* queues the jobs that have waited for this kind */
+        }
+    }
     kl__jobs_wake(j);
     pthread_mutex_unlock(&j->lock);
 }
@@ -219,15 +179,15 @@ static struct kl__job *add_new_job(struct kl__jobs *j, const char *prefix, const
     char id[KL__JOB_ID_BYTES];
     do {
         snprintf(id, sizeof(id), "%s-%012llx", prefix, (unsigned long long)(kl_random_u64() & 0xffffffffffffull));
-    } while (find_job(j, kl_slice_str(id)) != NULL);
-    add_job(j, kl__job_new(id, r));
+    } while (kl__job_find(j, kl_slice_str(id)) != NULL);
+    kl__job_add(j, kl__job_new(id, r));
     return j->newest;
 }
 
 /* Creates a job for the request and adds it to the list. The caller holds the lock. */
 static enum kl_rc create_job(
     struct kl__jobs *j, const struct kl__job_request *r, struct kl__job **ret, struct kl_err *err) {
-    const struct kl__known_kind *k = kind_of(j, r->kind);
+    const struct kl__known_kind *k = kl__job_kind_named(j, r->kind);
     KL_ASSERT(k != NULL && k->kind->forget == NULL);
     if (j->stopping) {
         return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
@@ -260,11 +220,11 @@ enum kl_rc kl__job_submit(
         if (job->successor != NULL) {
             kl__job_adopt_successor(j, job);
         } else if (rc != KL_OK) {
-            drop_job(j, job);
+            kl__job_drop(job);
         } else if (job->status == KL__JOB_CANCELLED) {
             job->finished_us = job->updated_us;
         } else {
-            job->status = KL__JOB_QUEUED;
+            kl__job_set_status(job, KL__JOB_QUEUED);
             kl__jobs_wake(j);
         }
     }
@@ -288,14 +248,15 @@ enum kl_rc kl__table_job(struct kl_engine *e, const char *kind, const struct kl_
 
 bool kl__job_adopt(struct kl__jobs *j, const char *id, const struct kl__job_request *r) {
     pthread_mutex_lock(&j->lock);
-    struct kl__job *job = find_job(j, kl_slice_str(id));
-    bool has_space = job != NULL || r->ignores_limit || count_unfinished(j) < queue_limit(kind_of(j, r->kind));
+    struct kl__job *job = kl__job_find(j, kl_slice_str(id));
+    bool has_space =
+        job != NULL || r->ignores_limit || count_unfinished(j) < queue_limit(kl__job_kind_named(j, r->kind));
     if (job == NULL && has_space) {
         job = kl__job_new(id, r);
-        add_job(j, job);
+        kl__job_add(j, job);
     }
     if (job != NULL && (job->status == KL__JOB_NEW || has_ended(job))) {
-        job->status = KL__JOB_QUEUED;
+        kl__job_set_status(job, KL__JOB_QUEUED);
         job->finished_us = 0;
         job->retries = 0;
         job->stop = false;
@@ -309,7 +270,7 @@ enum kl_rc kl__job_cancel(struct kl_engine *e, struct kl_slice id, struct kl_err
     struct kl__jobs *j = e->jobs;
     enum kl_rc rc;
     pthread_mutex_lock(&j->lock);
-    struct kl__job *job = find_job(j, id);
+    struct kl__job *job = kl__job_find(j, id);
     if (job == NULL) {
         rc = kl_fail(err, KL_E_NOT_FOUND, "Job %.*s not found", KL_FMT(id));
     } else if (job->status >= KL__JOB_COMPLETED) {
@@ -317,7 +278,7 @@ enum kl_rc kl__job_cancel(struct kl_engine *e, struct kl_slice id, struct kl_err
     } else if (job->last_step) {
         rc = kl_fail(err, KL_E_EXEC, "job %s is about to finish and can no longer be cancelled", job->id);
     } else {
-        job->status = KL__JOB_CANCELLED;
+        kl__job_set_status(job, KL__JOB_CANCELLED);
         job->stop = true;
         job->updated_us = kl_clock_wall_us();
         job->finished_us = job->busy ? 0 : job->updated_us;
@@ -335,7 +296,7 @@ struct kl__job *kl__job_begin_transient(struct kl_engine *e, const struct kl__jo
     if (r->key.len == 0 || find_active(e->jobs, r->key, r->kind, r->table) == NULL) {
         job = add_new_job(e->jobs, "TA", r);
         job->is_transient = job->busy = true;
-        job->status = KL__JOB_RUNNING;
+        kl__job_set_status(job, KL__JOB_RUNNING);
         job->started_us = job->created_us;
         job->node = (uint16_t)e->options.server_info.node_id;
     }
@@ -349,14 +310,14 @@ void kl__job_end_transient(struct kl__job *job) {
     job->busy = false;
     job->finished_us = kl_clock_wall_us();
     if (job->status != KL__JOB_CANCELLED) { /* KILL JOB has stored a record, which must expire */
-        drop_job(j, job);
+        kl__job_drop(job);
     }
     pthread_mutex_unlock(&j->lock);
 }
 
 bool kl__job_has_ended(struct kl__jobs *j, struct kl_slice id, bool if_absent) {
     pthread_mutex_lock(&j->lock);
-    const struct kl__job *job = find_job(j, id);
+    const struct kl__job *job = kl__job_find(j, id);
     bool ended = j->started && (job != NULL ? has_ended(job) && !job->is_replicating : if_absent);
     pthread_mutex_unlock(&j->lock);
     return ended;
@@ -378,6 +339,7 @@ struct kl__jobs *kl__jobs_new(struct kl_engine *e) {
     struct kl__jobs *j = kl_xcalloc(1, sizeof(*j));
     pthread_condattr_t attr;
     j->engine = e;
+    TAILQ_INIT(&j->finished.jobs);
     j->n_runners = e->options.job_threads > 0 ? KL_MIN(e->options.job_threads, THREADS_MAX) : THREADS;
     j->runners = kl_xcalloc(j->n_runners, sizeof(*j->runners));
     for (unsigned i = 0; i < j->n_runners; i++) {
@@ -403,8 +365,9 @@ void kl__jobs_free(struct kl__jobs *j) {
     kl_pool_free(j->pool);
     kl_duckdb_watchdog_stop();
     while (j->newest != NULL) {
-        drop_job(j, j->newest);
+        kl__job_drop(j->newest);
     }
+    kl_map_deinit(&j->by_id);
     pthread_cond_destroy(&j->changed);
     pthread_mutex_destroy(&j->lock);
     free(j->runners);
@@ -443,30 +406,26 @@ static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_raft_
             kl_log_error(TARGET, "%s; skipping it", err->msg);
             continue;
         }
-        if (find_job(j, kl_slice_str(job->id)) != NULL) { /* a thread is still working on the job */
+        if (kl__job_find(j, kl_slice_str(job->id)) != NULL) { /* a thread is still working on the job */
             kl__job_free(job);
             continue;
         }
         if (runs) {
             resume_job(job, s);
         }
-        add_job(j, job);
+        kl__job_add(j, job);
     }
     return kl_iter_end(it, KL_OK, err);
 }
 
 /* Frees all jobs except those that a thread is working on. If `runs` is false, signals those to stop. */
 static void drop_jobs(struct kl__jobs *j, bool runs) {
-    for (struct kl__job **at = &j->newest; *at != NULL;) {
-        struct kl__job *job = *at;
-        if (job->busy) {
-            if (!runs) {
-                job->stop = job->handed_over = true;
-            }
-            at = &job->next;
-        } else {
-            *at = job->next;
-            kl__job_free(job);
+    for (struct kl__job *job = j->newest, *next; job != NULL; job = next) {
+        next = job->next;
+        if (!job->busy) {
+            kl__job_drop(job);
+        } else if (!runs) {
+            job->stop = job->handed_over = true;
         }
     }
 }
@@ -495,24 +454,12 @@ bool kl__jobs_are_loaded(struct kl__jobs *j) {
     return known;
 }
 
-/* Puts `job` at the position of `old` in the list, and frees `old`. */
-static void replace_job(struct kl__jobs *j, struct kl__job *old, struct kl__job *job) {
-    struct kl__job **at = &j->newest;
-    while (*at != old) {
-        at = &(*at)->next;
-    }
-    job->jobs = j;
-    job->next = old->next;
-    *at = job;
-    kl__job_free(old);
-}
-
 void kl__job_adopt_successor(struct kl__jobs *j, struct kl__job *job) {
     struct kl__job *successor = job->successor;
     job->successor = NULL;
-    replace_job(j, job, successor);
+    kl__job_replace(job, successor);
     if (j->started && successor->status < KL__JOB_COMPLETED) { /* this node has been elected again */
-        successor->status = KL__JOB_QUEUED;
+        kl__job_set_status(successor, KL__JOB_QUEUED);
         kl__jobs_wake(j);
     }
 }
@@ -524,16 +471,16 @@ enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_sli
     }
     struct kl_slice id = kl_slice_from(key, KL_MIN(key.len, (size_t)KL__JOB_KEY_BYTES - KL__JOB_ID_LEN));
     pthread_mutex_lock(&j->lock);
-    struct kl__job *old = find_job(j, id);
+    struct kl__job *old = kl__job_find(j, id);
     if (old != NULL && old->busy) {
         kl__job_free(old->successor);
         old->successor = job;
     } else if (old != NULL && job != NULL) {
-        replace_job(j, old, job);
+        kl__job_replace(old, job);
     } else if (old != NULL) {
-        drop_job(j, old);
+        kl__job_drop(old);
     } else if (job != NULL) {
-        add_job(j, job);
+        kl__job_add(j, job);
     }
     pthread_mutex_unlock(&j->lock);
     return KL_OK;
@@ -555,7 +502,7 @@ void kl__jobs_sweep(struct kl_engine *e) {
     struct saving x = {0};
     struct kl_err err;
     pthread_mutex_lock(&j->lock);
-    drop_old(j, &x.expired);
+    drop_old(j, true, &x.expired);
     if (x.expired.len > 0 && run_saving(j, &x, false, &err) != KL_OK) {
         kl_log_error(TARGET, "could not remove old jobs: %s", err.msg);
     }
@@ -611,7 +558,7 @@ enum kl_rc kl__jobs_each(struct kl__jobs *j, kl__job_visit *visit, void *ctx) {
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&j->lock);
     for (const struct kl__job *job = j->newest; rc == KL_OK && job != NULL; job = job->next) {
-        const struct kl__known_kind *k = kind_of(j, job->type);
+        const struct kl__known_kind *k = kl__job_kind_named(j, job->type);
         rc = visit_job(job, k != NULL && k->kind->retried ? j->engine->options.job_retries : 0, visit, ctx);
     }
     pthread_mutex_unlock(&j->lock);

@@ -1,11 +1,20 @@
-/* Job structures and functions shared by jobs.c, job_run.c and job_record.c. */
+/* Job structures and functions shared by jobs.c, job_list.c, job_run.c and job_record.c. */
 #ifndef KL_STORAGE_JOBS_JOBS_INTERNAL_H
 #define KL_STORAGE_JOBS_JOBS_INTERNAL_H
 
+#include "base/map.h"
 #include "storage/jobs/jobs.h"
+
+#include <sys/queue.h>
 
 #define KL__JOB_ID_LEN 15                          /* length of a job id, such as FL-0123456789ab */
 #define KL__JOB_KEY_BYTES (1 + 8 + KL__JOB_ID_LEN) /* size of the key of a job record */
+
+/* Jobs in the order in which they were added to the list. */
+struct kl__job_queue {
+    TAILQ_HEAD(kl__queued_jobs, kl__job) jobs;
+    size_t n;
+};
 
 struct kl__job {
     /* Immutable fields. */
@@ -21,12 +30,15 @@ struct kl__job {
     bool handed_over;          /* another node will continue the job; protected by jobs.lock */
     _Atomic unsigned permille; /* progress, from 0 to 1000 */
     /* Fields protected by jobs.lock. */
-    struct kl__job *next; /* next older job */
+    struct kl__job *next, **link; /* the next older job, and the pointer to this one */
+    uint64_t number;              /* increases with each job that is added to the list */
+    struct kl__job_queue *queue;  /* the waiting jobs of its kind, the finished jobs, or NULL */
+    TAILQ_ENTRY(kl__job) queued;
     /* the latest state that another leader has recorded while this job was busy, or NULL; owned by the job */
     struct kl__job *successor;
-    enum kl__job_status status;
-    bool busy;        /* a thread is running the job, or waiting for its first record to commit */
-    bool is_deferred; /* the latest run has called kl__job_defer */
+    enum kl__job_status status; /* changed by kl__job_set_status once the job is in the list */
+    bool busy;                  /* a thread is running the job, or waiting for its first record to commit */
+    bool is_deferred;           /* the latest run has called kl__job_defer */
     uint8_t retries;
     uint8_t crashes;     /* number of consecutive runs that were interrupted by a crash */
     uint16_t node;       /* cluster node that last ran the job; 0 on a standalone server or if it has not run yet */
@@ -39,6 +51,7 @@ struct kl__job {
 struct kl__known_kind {
     const struct kl__job_kind *kind;
     unsigned running;
+    struct kl__job_queue waiting;
 };
 struct kl__job_runner {
     struct kl_task task;
@@ -54,6 +67,9 @@ struct kl__jobs {
     pthread_mutex_t lock;
     pthread_cond_t changed;
     struct kl__job *newest;
+    struct kl_map by_id;
+    uint64_t n_added;
+    struct kl__job_queue finished; /* includes cancelled jobs that are still busy */
     struct kl__known_kind kinds[KL__JOB_KINDS_MAX];
     size_t n_kinds;
     unsigned n_started;             /* number of runners that have been started */
@@ -66,13 +82,25 @@ void kl__job_end_transient(struct kl__job *job);
 /* Returns true if jobs run on this node and this one has finished. `if_absent` is the result for an unknown job. */
 bool kl__job_has_ended(struct kl__jobs *j, struct kl_slice id, bool if_absent);
 
-/* ---- jobs.c; the caller holds the lock ---- */
-/* Returns the job's kind, or NULL if the kind is not registered. */
-struct kl__known_kind *kl__job_kind_of(struct kl__jobs *j, const struct kl__job *job);
+/* ---- job_list.c; the caller holds the lock ---- */
+/* Returns the kind with this name, or NULL if it is not registered. */
+struct kl__known_kind *kl__job_kind_named(struct kl__jobs *j, const char *name);
+/* Returns the job with this id, or NULL. */
+struct kl__job *kl__job_find(struct kl__jobs *j, struct kl_slice id);
+/* Adds a job as the newest one. The list then owns it. */
+void kl__job_add(struct kl__jobs *j, struct kl__job *job);
+/* Removes a job from the list, and frees it. */
+void kl__job_drop(struct kl__job *job);
+/* Puts `job` at the position of `old`, which has the same id, and frees `old`. */
+void kl__job_replace(struct kl__job *old, struct kl__job *job);
+/* Sets the status of a listed job, and moves it to the matching queue. */
+void kl__job_set_status(struct kl__job *job, enum kl__job_status status);
 /* Returns true if the job is waiting to run. */
 static inline bool kl__job_waits(const struct kl__job *job) {
     return job->status == KL__JOB_QUEUED || job->status == KL__JOB_RETRYING;
 }
+
+/* ---- jobs.c; the caller holds the lock ---- */
 /* Stores the job's current state. Releases the lock while waiting for the commit. A finished job may have been freed
  * when this returns. */
 enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl_err *err);
