@@ -20,6 +20,7 @@
 #include "ddl/index_repair.h"
 #include "ddl/index_run.h"
 #include "kv/ingest.h"
+#include "kv/recent.h"
 #include "sql/lex/redact_error.h"
 #include "storage/index/text.h"
 #include "storage/index/vector.h"
@@ -54,6 +55,7 @@ struct build {
     const struct kl_index *ix;
     struct kl__row_walk rows;
     struct kl_arena arena;     /* memory for the current row */
+    uint64_t read_commit;      /* the snapshot of the current step has all commits up to this one */
     size_t n_rows;             /* number of rows visited so far */
     size_t n_entries;          /* number of entries written in batches so far */
     struct kl__index_run *run; /* NULL unless the current step has large commits */
@@ -145,37 +147,17 @@ static struct kl_slice row_key(const struct build *b, const struct kl__built_ent
     return kl_key_view(out);
 }
 
-/* Marks the entries whose hot rows still exist, because one iterator is much cheaper than a lookup for each row. It may
- * stop early. */
-static void mark_live_entries(struct build *b, struct kl__shard *s) {
-    struct kl_iter *it = kl_batch_iter(
-        s->batch, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = kl__limits(KL_THREAD_WRITER)->max_deleted});
-    struct kl__built_entry *en = kl__built_next(&b->rows.walk.items, NULL);
-    for (bool is_first = true; en != NULL && !en->is_archived && (is_first || kl_iter_valid(it)); is_first = false) {
-        struct kl_key key;
-        struct kl_slice row = row_key(b, en, &key);
-        if (is_first || kl_slice_cmp(kl_iter_key(it), row) < 0) {
-            kl_iter_seek(it, row);
-        }
-        if (kl_iter_valid(it) && kl_slice_eq(kl_iter_key(it), row)) {
-            en->is_live = true;
-            kl_iter_next(it);
-        }
-        en = kl__built_next(&b->rows.walk.items, en);
-    }
-    kl_iter_free(it);
-}
-
 /* Returns KL_OK if the row still exists, or KL_E_NOT_FOUND if it was replaced or deleted after it was read. For an
  * archived row, that is the case if it is marked as dead. No rows are archived during a step of the walk. */
 static enum kl_rc is_live(const struct applying *a, const struct kl__built_entry *en, struct kl_err *err) {
     const struct build *b = a->build;
     struct kl_key key;
-    if (en->is_live) {
-        return KL_OK;
-    }
     if (!en->is_archived) {
-        return kl_batch_get(a->shard->batch, KL_CF_ROW, row_key(b, en, &key), &a->writer->old, err);
+        const struct kl_recent changes = {b->engine->options.store, b->read_commit, a->shard->batch};
+        const struct kl_slice row = row_key(b, en, &key);
+        return kl_recent_has_key(&changes, KL_CF_ROW, row)
+                   ? kl_batch_get(a->shard->batch, KL_CF_ROW, row, &a->writer->old, err)
+                   : KL_OK;
     }
     const struct kl__partition p = {
         .engine = b->engine, .table = b->t, .scope = scope_of(en), .batch = a->shard->batch};
@@ -222,7 +204,6 @@ static enum kl_rc apply_entries(struct kl__walk *walk, struct kl__writer *w, str
         return KL_OK;
     }
 
-    mark_live_entries(b, s);
     for (struct kl__built_entry *en = NULL; (en = kl__built_next(&walk->items, en)) != NULL;) {
         struct kl_key key;
         enum kl_rc rc = check_entry(&a, en, err);
@@ -310,6 +291,7 @@ static enum kl_rc enter_partition(void *ctx, const struct kl_scope *scope, struc
     }
     b->rows.cols = kl_index_is_computed(b->ix) ? NULL : b->ix->cols;
     b->rows.n_cols = b->ix->n_cols;
+    b->read_commit = kl_snapshot_commit(b->rows.walk.snap);
     return KL_OK;
 }
 

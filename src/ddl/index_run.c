@@ -1,6 +1,7 @@
 /* Sorts, validates and ingests the entries of an index build; see index_run.h. */
 #include "ddl/index_run.h"
 
+#include "kv/advance.h"
 #include "kv/ingest.h"
 
 #include <pthread.h>
@@ -214,15 +215,9 @@ static struct kl_slice value_of(const struct kl__built_entry *en) {
 /* Adds the entries whose keys are stored with another row's _seq to the suspects, by merging the run with the store. */
 static enum kl_rc suspect_taken_keys(struct kl__index_run *run, struct kl_err *err) {
     struct kl_iter *it = kl_iter_new(run->store, &(struct kl_iter_options){.cf = KL_CF_IDX, .reads_once = true});
-    kl_iter_seek(it, kl__built_key(run->sorted[0].entry));
-    for (size_t i = 0; i < run->n_sorted && kl_iter_valid(it); i++) {
+    for (size_t i = 0; i < run->n_sorted; i++) {
         struct kl__built_entry *en = run->sorted[i].entry;
-        if (kl_slice_cmp(kl_iter_key(it), kl__built_key(en)) < 0) {
-            kl_iter_next(it); /* often sufficient, and much cheaper than a seek */
-            if (kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl__built_key(en)) < 0) {
-                kl_iter_seek(it, kl__built_key(en));
-            }
-        }
+        kl_iter_advance(it, kl__built_key(en));
         if (kl_iter_valid(it) && kl_slice_eq(kl_iter_key(it), kl__built_key(en)) &&
             !kl_slice_eq(kl_iter_value(it), value_of(en))) {
             add_suspect(run, en);

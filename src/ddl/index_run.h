@@ -14,7 +14,6 @@ struct __attribute__((packed)) kl__built_entry {
     uint64_t seq_be; /* the row's _seq in big-endian order, which is the value of a unique entry */
     uint16_t key_len;
     bool is_unique : 1, is_archived : 1;
-    bool is_live : 1; /* the row is known to exist still */
     bool is_suspect : 1;
     char key[];
 };
