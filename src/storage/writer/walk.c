@@ -216,11 +216,13 @@ static enum kl_rc visit_keys(struct kl__walk *walk, const struct kl__walk_phase 
     return KL_OK;
 }
 
+static bool has_visitor(const struct kl__walk_phase *p) { return p->visit_key != NULL || p->visit_partition != NULL; }
+
 /* Collects the work of one step. */
 static enum kl_rc read_step(struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_err *err) {
     struct kl_kv *store = walk->engine->options.store;
     const char shard[] = {(char)(walk->shard >> 8), (char)walk->shard};
-    if (phase->visit_key == NULL && phase->visit_partition == NULL) {
+    if (!has_visitor(phase)) {
         walk->cursor.len = 0;
         return KL_OK;
     }
@@ -265,7 +267,7 @@ uint16_t kl__shard_at(struct kl_iter *it) {
  * is empty now is the same as reading it now. */
 static enum kl_rc leave_shard(struct kl__walk *walk, struct kl_err *err) {
     uint16_t next = UINT16_MAX;
-    if (!walk->is_shared) {
+    if (!walk->is_shared && has_visitor(&walk->phases[walk->phase])) {
         const struct kl_iter_options options = {.cf = walk->phases[walk->phase].cf, .snap = walk->fixed_snap};
         struct kl_iter *it = kl_iter_new(walk->engine->options.store, &options);
         kl__seek_shard(it, walk->shard + 1);
