@@ -51,8 +51,8 @@ cluster)
     fi
     ;;
 all_users | applications | backup | chat | checkpoints | cold_neighbors | commits | connections | encryption | \
-    everyday | groups | history | joins | langgraph | locks | memory | million | overheads | pgwire | policies | \
-    python | queue | routines | statements | team_chat | topics | tpch | triggers | writes)
+    everyday | groups | growth | history | joins | langgraph | locks | memory | million | overheads | pgwire | \
+    policies | python | queue | routines | statements | team_chat | topics | tpch | triggers | writes)
     prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
 connectors) prepare kafka && tsx bench/features/connectors.ts "${arguments[@]}" ;;
@@ -64,7 +64,7 @@ queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, chat," \
         "checkpoints, cluster, cold_neighbors, commits, connections, connectors, encryption, everyday, groups," \
-        "history, interfaces," \
+        "growth, history, interfaces," \
         "joins, langgraph, locks, memory, million, overheads, peers, pgwire, policies, python, queries, queue," \
         "routines, search, statements, streams, team_chat, topics, tpch, triggers and writes" >&2
     exit 2
