@@ -38,6 +38,7 @@
  *               With the flag 8, an EMBEDDING that is NULL has no bytes.
  *   u32 end offset of each variable-length column, relative to the start of the variable part
  *   variable part
+ *   [tombstone only, format 29: u8 1, and a bitmap of the NULLs that replace dropped values (kv/dropped.h)]
  *
  * A tombstone contains the values of the row that it deleted, possibly without the long ones (txn/dml/tombstone.h).
  * A tombstone with origin_seq 0, which no other row has, was written without reading its row. It has only the key, and

@@ -5,17 +5,20 @@
  * column by its offset without further checks.
  *
  * In an open view, `fixed` has layout->fixed_size bytes, less the vectors that the row omits. `var_ends` has
- * 4 * layout->n_var bytes, the end offsets do not decrease, and the last one equals var_len. kl_row_get therefore stays
- * within the row for any input. Nothing is aligned: every load uses memcpy, and an EMBEDDING is returned as bytes that
- * the caller must copy before using them as floats.
+ * 4 * layout->n_var bytes, the end offsets do not decrease, and the last one equals var_len, less a tombstone's bitmap
+ * of dropped values. kl_row_get therefore stays within the row for any input. Nothing is aligned: every load uses
+ * memcpy, and an EMBEDDING is returned as bytes that the caller must copy before using them as floats.
  *
  * These are pure functions that can be called from any thread. A value that does not have its column's type fails an
  * assertion, but row bytes are treated as untrusted input. */
-#include "kv/kv.h"
+#include "kv/dropped.h"
+#include "types/dropped_value.h"
+
 #include <endian.h>
 #include <stdlib.h>
 
 #define ROW_FORMAT 1
+#define DROPPED_TAG 1 /* precedes the bitmap of dropped values */
 #define FLAG_TOMBSTONE 1u
 #define FLAG_LINEAGE 2u
 #define FLAG_MOVED 4u
@@ -343,7 +346,8 @@ static bool offsets_are_valid(const struct kl_row_view *v) {
         }
         last = end;
     }
-    return last == v->var_len;
+    size_t with_bitmap = last + 1 + kl_row_bitmap_bytes(v->layout->n_cols);
+    return last == v->var_len || (v->head.tombstone && with_bitmap == v->var_len && v->var[last] == DROPPED_TAG);
 }
 
 static bool is_null(const char *nulls, unsigned index) { return nulls[index / 8] >> index % 8 & 1; }
@@ -360,7 +364,8 @@ static uint32_t null_vectors_size(const struct kl_layout *l, const char *nulls, 
 enum kl_rc kl_row_open_body(
     const struct kl_layout *l, const struct kl_row_head *head, struct kl_slice body, struct kl_row_view *ret) {
     size_t nulls = (l->n_cols + 7u) / 8, ends = 4u * l->n_var;
-    if (body.len > KL_ROW_MAX_BYTES || head->schema_version != l->schema_version || body.len < nulls) {
+    size_t max_bytes = KL_ROW_MAX_BYTES + (head->tombstone ? 1 + nulls : 0);
+    if (body.len > max_bytes || head->schema_version != l->schema_version || body.len < nulls) {
         return KL_E_CORRUPT;
     }
     size_t fixed = l->fixed_size - (head->omits_null_vectors ? null_vectors_size(l, body.ptr, l->n_cols) : 0);
@@ -492,4 +497,28 @@ enum kl_rc kl_row_to_tombstone(
         return KL_E_NOMEM;
     }
     return KL_OK;
+}
+
+struct kl_slice kl_row_dropped_bitmap(const struct kl_val *vals, size_t n_cols, char buf[KL_ROW_MAX_COLS / 8]) {
+    KL_ASSERT(n_cols <= KL_ROW_MAX_COLS);
+    memset(buf, 0, kl_row_bitmap_bytes(n_cols));
+    for (size_t i = 0; i < n_cols; i++) {
+        buf[i / 8] = (char)(buf[i / 8] | kl_val_is_dropped(&vals[i]) << i % 8);
+    }
+    return kl_slice(buf, kl_row_bitmap_bytes(n_cols));
+}
+
+void kl_row_put_dropped(struct kl_slice bitmap, struct kl_buf *out) {
+    kl_buf_u8(out, DROPPED_TAG);
+    kl_buf_slice(out, bitmap);
+}
+
+bool kl_row_get_dropped(const struct kl_row_view *v, unsigned index, bool *ret) {
+    KL_ASSERT(index < v->layout->n_cols);
+    uint32_t end = v->layout->n_var > 0 ? load_le32(v->var_ends + 4 * (v->layout->n_var - 1)) : 0;
+    if (end == v->var_len) {
+        return false;
+    }
+    *ret = is_null(v->var + end + 1, index);
+    return true;
 }

@@ -27,6 +27,7 @@
  * reported as a deletion. */
 #include "live/reader.h"
 #include "storage/writer/cursors.h"
+#include "types/dropped_value.h"
 
 #define BATCH_ROWS_MAX 100000
 #define PENDING_MAX 256    /* maximum number of changes that are held back until the preceding batch is sent */
@@ -216,7 +217,13 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
  * deleted while there were no live queries and compaction has since dropped it. A user who is subject to policies
  * always gets only the key, because a forged cursor could otherwise reveal rows that others have deleted. */
 static enum kl_live__change_kind deletion_kind(const struct kl_live__load *ld, const struct kl_live__reader *r) {
-    return r->origin > 0 && ld->group->query->plan->policy_filter == NULL ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY;
+    const struct kl_plan *plan = ld->group->query->plan;
+    bool is_whole = r->origin > 0 && plan->policy_filter == NULL;
+    for (size_t i = 0; is_whole && i < plan->live->n_cols; i++) {
+        const int col = plan->live->cols[i];
+        is_whole = col < 0 || !kl_val_is_dropped(&r->row.vals[col]);
+    }
+    return is_whole ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY;
 }
 
 /* Returns the kind of change to send in a resume for a row version that is not sent in a batch. */

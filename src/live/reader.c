@@ -7,6 +7,7 @@
 #include "sql/expr/node.h"
 #include "storage/quota/quota.h"
 #include "types/conform.h"
+#include "types/dropped_value.h"
 
 #define LARGE_MESSAGE_BYTES (2 * KL_LIVE__BATCH_BYTES) /* a load's reservation covers smaller messages */
 #define MESSAGE_COPIES 3                               /* the encoded rows, the message and its frame */
@@ -137,6 +138,11 @@ bool kl_live__may_be_shortened(const struct kl_live__tombstone *t, int col) {
     if (col < 0 || !t->vals[col].null) {
         return false;
     }
+    if (kl_val_is_dropped(&t->vals[col])) {
+        return true;
+    }
+
+    /* A tombstone of format 28 does not list the values that it has dropped. */
     const struct kl_type type = t->table->cols[col].type;
     if (type.id == KL_T_TEXT) {
         return type.labels == NULL && (type.modifier == 0 || type.modifier > KL_TOMBSTONE_VALUE_BYTES / 4);

@@ -39,7 +39,7 @@ void kl_live__reader_close(struct kl_live__reader *r);
 /* Sets *ret to whether the current row matches the query's filter. A tombstone matches if that is unknown. */
 enum kl_rc kl_live__reader_test(struct kl_live__load *ld, const struct kl_live__reader *r, bool *ret);
 
-/* The values of a deleted row. A storage quota may have replaced the long ones with NULL (txn/dml/dml.c). */
+/* The values of a deleted row. It may have dropped the long ones (txn/dml/tombstone.h). */
 struct kl_live__tombstone {
     const struct kl_table *table;
     const struct kl_val *vals; /* indexed by column */

@@ -2,6 +2,7 @@
  *
  * The rows are encoded with the segment's schema version, exactly as they were in the hot store, so readers do not need
  * to know where a row came from. */
+#include "kv/dropped.h"
 #include "parquet/internal.h"
 #include "parquet/projection.h"
 
@@ -57,7 +58,8 @@ struct group_reader {
     struct kl_arena arena; /* holds the decompressed pages */
     size_t n_cols, n_rows;
     bool is_skipped[KL_PARQUET__FIRST + KL_ROW_MAX_COLS]; /* the column is not decoded, and is NULL in the rows */
-    struct kl_val *vals; /* values in column-major order, followed by scratch space for one row */
+    struct kl_val *vals;    /* values in column-major order, followed by scratch space for one row */
+    struct kl_val *dropped; /* the values of `_dropped`, in the allocation of `vals`; NULL if the file lacks it */
 };
 
 static enum kl_rc fail_column_mismatch(const struct group_reader *r, struct kl_err *err) {
@@ -67,6 +69,28 @@ static enum kl_rc fail_column_mismatch(const struct group_reader *r, struct kl_e
 
 static enum kl_rc fail_corrupt_entry(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "the row group's entry in the footer is corrupt");
+}
+
+static enum kl_rc decode_chunk(
+    struct group_reader *r, const struct chunk *c, struct kl_type type, struct kl_val *ret, struct kl_err *err) {
+    uint64_t from = c->at - r->group.at, available = r->group.pages.len;
+    struct kl_parquet__column column = {.type = type, .n_rows = r->n_rows, .vals = ret};
+    bool ok = c->codec == ZSTD_CODEC && c->at >= r->group.at && from <= available && c->bytes <= available - from &&
+              kl_parquet__read_column(&column, kl_slice(r->group.pages.ptr + from, c->bytes), &r->arena);
+    return ok ? KL_OK : kl_fail(err, KL_E_CORRUPT, "cannot read column \"%.*s\"", KL_FMT(c->name));
+}
+
+/* Decodes the column that follows those of the table. Its name has a suffix if the table has the same name. */
+static enum kl_rc read_dropped(struct group_reader *r, struct kl_reader *columns, struct kl_err *err) {
+    struct chunk c;
+    if (!read_chunk(columns, &c)) {
+        return fail_corrupt_entry(err);
+    }
+    if (!kl_slice_starts_with(c.name, KL_S("_dropped")) || c.physical != kl_parquet__physical(KL_TYPE(BYTES))) {
+        return fail_column_mismatch(r, err);
+    }
+    r->dropped = r->vals + (r->n_rows + 1) * r->n_cols;
+    return decode_chunk(r, &c, KL_TYPE(BYTES), r->dropped, err);
 }
 
 /* Verifies the name and type of column i, and decodes its values unless it is skipped. */
@@ -81,11 +105,7 @@ static enum kl_rc read_column(struct group_reader *r, const struct chunk *c, siz
         r->vals[r->n_rows * r->n_cols + i] = kl_val_null(col.type.id);
         return KL_OK;
     }
-    uint64_t from = c->at - r->group.at, available = r->group.pages.len;
-    struct kl_parquet__column column = {.type = col.type, .n_rows = r->n_rows, .vals = r->vals + i * r->n_rows};
-    bool ok = c->codec == ZSTD_CODEC && c->at >= r->group.at && from <= available && c->bytes <= available - from &&
-              kl_parquet__read_column(&column, kl_slice(r->group.pages.ptr + from, c->bytes), &r->arena);
-    return ok ? KL_OK : kl_fail(err, KL_E_CORRUPT, "cannot read column \"%.*s\"", KL_FMT(col.name));
+    return decode_chunk(r, c, col.type, r->vals + i * r->n_rows, err);
 }
 
 /* Parses the row group's footer entry and decodes all columns into r->vals, which the caller frees. */
@@ -103,10 +123,11 @@ static enum kl_rc read_columns(struct group_reader *r, struct kl_err *err) {
     if (entry.failed || type != KL_THRIFT_STRUCT || r->n_rows == 0 || r->n_rows > KL_PARQUET_GROUP_ROWS) {
         return fail_corrupt_entry(err);
     }
-    if (n != r->n_cols) {
+    const bool has_dropped = n == r->n_cols + 1;
+    if (n != r->n_cols && !has_dropped) {
         return fail_column_mismatch(r, err);
     }
-    r->vals = kl_xmalloc((r->n_rows + 1) * r->n_cols * sizeof(*r->vals));
+    r->vals = kl_xmalloc((r->n_rows + 1) * n * sizeof(*r->vals));
     for (size_t i = 0; i < r->n_cols; i++) {
         struct chunk c;
         if (!read_chunk(&columns, &c)) {
@@ -114,7 +135,7 @@ static enum kl_rc read_columns(struct group_reader *r, struct kl_err *err) {
         }
         KL_TRY(read_column(r, &c, i, err));
     }
-    return KL_OK;
+    return has_dropped ? read_dropped(r, &columns, err) : KL_OK;
 }
 
 /* ---- encoding rows ---- */
@@ -144,10 +165,16 @@ static enum kl_rc encode_rows(const struct group_reader *r, struct kl_block *b, 
                 vals[c] = r->vals[c * r->n_rows + i];
             }
         }
-        if (!read_head(r, vals, &head) || (i > 0 && b->entries[i - 1].seq >= head.seq)) {
+        const bool has_bitmap = r->dropped != NULL && !r->dropped[i].null;
+        if (!read_head(r, vals, &head) || (i > 0 && b->entries[i - 1].seq >= head.seq) ||
+            (has_bitmap && (!head.tombstone || r->dropped[i].len != kl_row_bitmap_bytes(r->version->n_cols)))) {
             return kl_fail(err, KL_E_CORRUPT, "row %lld is corrupt", (long long)vals[KL_PARQUET__SEQ].i);
         }
         KL_TRY(kl_row_encode(&r->version->layout, &head, vals + KL_PARQUET__FIRST, &b->rows, err));
+        if (has_bitmap) {
+            kl_row_put_dropped(kl_val_slice(&r->dropped[i]), &b->rows);
+            KL_TRY_ALLOC(!b->rows.failed, err);
+        }
         b->entries[b->n_rows++] = (struct kl_parquet__row_entry){head.seq, b->rows.len};
     }
     kl_parquet__block_shrink(b);

@@ -8,11 +8,16 @@
  * faster to write without it. column.c can decode only the output of these options.
  *
  * DuckDB computes the deltas of INT32 values in 64 bits, although the format requires them to wrap, and Arrow rejects
- * the result if they overflow. A file in which they can is therefore written again, with the PLAIN encoding. */
+ * the result if they overflow. A file in which they can is therefore written again, with the PLAIN encoding.
+ *
+ * So is a file whose tombstones have dropped values. It gets a last column, `_dropped`, with their bitmaps
+ * (kv/dropped.h). Other files lack that column. */
 #include "base/format.h"
 #include "duckdb/api.h"
+#include "kv/dropped.h"
 #include "os/pacing.h"
 #include "parquet/file.h"
+#include "types/dropped_value.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -29,6 +34,8 @@ struct collector {
     struct kl_parquet__stats *stats; /* one element per column of the table */
     uint64_t rows, tombstones;
     int64_t first_seq, last_seq, first_tombstone;
+    struct kl_buf dropped;        /* the _seq and the bitmap of each tombstone that needs one, in _seq order */
+    size_t dropped_at;            /* position of the next of those in the second file */
     struct kl_memory_file memory; /* the plaintext, if the file will be encrypted */
 };
 
@@ -57,13 +64,46 @@ static bool normalize_lineage(struct kl_val *row) {
     return (origin->null || (origin->i >= 0 && origin->i < seq)) && (prev->null || (prev->i > 0 && prev->i <= seq));
 }
 
+/* Keeps the bitmap of a tombstone that has dropped values. One with a real NULL in a NOT NULL column gets a bitmap too,
+ * because readers would otherwise take that for a dropped value. */
+static enum kl_rc collect_dropped(struct collector *n, const struct kl_val *row, struct kl_err *err) {
+    const struct kl_table *t = n->write->table;
+    const struct kl_val *origin = &row[KL_PARQUET__ORIGIN], *vals = row + KL_PARQUET__FIRST;
+    bool needs_bitmap = false;
+    for (size_t i = 0; i < t->n_cols; i++) {
+        needs_bitmap |= kl_val_is_dropped(&vals[i]) || (vals[i].null && !t->cols[i].nullable);
+    }
+    bool has_only_key = !origin->null && origin->i == 0;
+    if (needs_bitmap && !has_only_key && KL_WRITES(KL_FORMAT_0_4)) {
+        kl_buf_append(&n->dropped, &row[KL_PARQUET__SEQ].i, sizeof(int64_t));
+        char bitmap[KL_ROW_MAX_COLS / 8];
+        kl_buf_slice(&n->dropped, kl_row_dropped_bitmap(vals, t->n_cols, bitmap));
+    }
+    return n->dropped.failed ? kl_fail_memory(err) : KL_OK;
+}
+
+/* Returns the value of `_dropped` for the next row of the second file. */
+static struct kl_val next_dropped(struct collector *n, int64_t seq) {
+    const char *at = n->dropped.data + n->dropped_at;
+    if (n->dropped_at == n->dropped.len || memcmp(at, &seq, sizeof(seq)) != 0) {
+        return kl_val_null(KL_T_BYTES);
+    }
+    const size_t bytes = kl_row_bitmap_bytes(n->write->table->n_cols);
+    n->dropped_at += sizeof(seq) + bytes;
+    return kl_val_str(KL_T_BYTES, kl_slice(at + sizeof(seq), bytes));
+}
+
 /* Reads the next input row, validates its _seq order and its origin and previous _seq, and adds it to the
  * statistics. */
 static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err *err) {
     struct collector *n = (struct collector *)base;
     if (n->draft_rows != NULL) {
         kl_pace_row();
-        return n->draft_rows->next(n->draft_rows, row, err);
+        KL_TRY(n->draft_rows->next(n->draft_rows, row, err));
+        if (n->dropped.len > 0) {
+            row[KL_PARQUET__FIRST + n->write->table->n_cols] = next_dropped(n, row[KL_PARQUET__SEQ].i);
+        }
+        return KL_OK;
     }
     if (is_full(n)) {
         return KL_E_END;
@@ -87,7 +127,7 @@ static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err
     if (row[KL_PARQUET__DELETED].b && n->tombstones++ == 0) {
         n->first_tombstone = seq;
     }
-    return KL_OK;
+    return row[KL_PARQUET__DELETED].b ? collect_dropped(n, row, err) : KL_OK;
 }
 
 /* Does nothing, because the caller owns both this row source and the source that it wraps. */
@@ -139,21 +179,38 @@ static void put_file(struct kl_buf *sql, const char *file) {
     kl_buf_putc(sql, '\'');
 }
 
+/* Writes the name `_dropped`, with as many trailing underscores as it needs to differ from the table's columns. */
+static void put_dropped_name(const struct kl_table *t, struct kl_buf *out) {
+    kl_buf_puts(out, "_dropped");
+    for (size_t i = 0; i < t->n_cols && !out->failed;) {
+        if (kl_slice_ieq_str(kl_buf_view(out), t->cols[i++].name)) {
+            kl_buf_putc(out, '_');
+            i = 0;
+        }
+    }
+}
+
 /* Writes all input rows to the file with a COPY statement on a borrowed DuckDB instance, and checks the row count. */
 static enum kl_rc copy_rows(struct kl_parquet *c, struct collector *collector, struct kl_err *err) {
     struct kl_duckdb *d;
     KL_TRY(kl_parquet__borrow(c, &d, err));
     const struct kl_table *t = collector->write->table;
-    struct kl_sink_col *cols = kl_xcalloc(KL_PARQUET__FIRST + t->n_cols, sizeof(*cols));
+    size_t n_cols = KL_PARQUET__FIRST + t->n_cols;
+    struct kl_sink_col *cols = kl_xcalloc(n_cols + 1, sizeof(*cols));
     memcpy(cols, kl_parquet__head, sizeof(kl_parquet__head));
     for (size_t i = 0; i < t->n_cols; i++) {
         cols[KL_PARQUET__FIRST + i] =
             (struct kl_sink_col){.name = kl_slice_str(t->cols[i].name), .type = t->cols[i].type};
     }
+    kl_auto_buf name = {0};
+    if (collector->dropped.len > 0) {
+        put_dropped_name(t, &name);
+        cols[n_cols++] = (struct kl_sink_col){.name = kl_buf_view(&name), .type = KL_TYPE(BYTES)};
+    }
     struct kl_buf sql;
     kl_buf_init(&sql, 0);
     kl_buf_puts(&sql, "COPY (");
-    kl_duckdb_copy_select(cols, KL_PARQUET__FIRST + t->n_cols, false, &sql);
+    kl_duckdb_copy_select(cols, n_cols, false, &sql);
     kl_buf_puts(&sql, ") TO ");
     put_file(&sql, plain_path(collector));
     /* By default, DuckDB would replace the link to a file in memory with a file on disk. */
@@ -163,7 +220,7 @@ static enum kl_rc copy_rows(struct kl_parquet *c, struct collector *collector, s
         collector->draft_rows != NULL ? "V1" : "V2");
     struct kl_duckdb_query q = {
         .sql = kl_buf_view(&sql),
-        .scans = &(struct kl_duckdb_scan){cols, KL_PARQUET__FIRST + t->n_cols},
+        .scans = &(struct kl_duckdb_scan){cols, n_cols},
         .n_scans = 1,
         .open = open_rows,
         .ctx = collector,
@@ -260,7 +317,7 @@ static enum kl_rc write_segment(struct kl_parquet *c, struct collector *collecto
     if (collector->rows == 0) {
         return KL_E_END;
     }
-    if (deltas_may_overflow(collector) && KL_WRITES(KL_FORMAT_0_4)) {
+    if (collector->dropped.len > 0 || (deltas_may_overflow(collector) && KL_WRITES(KL_FORMAT_0_4))) {
         KL_TRY(rewrite_plain(c, collector, err));
     }
 
@@ -294,6 +351,7 @@ enum kl_rc kl_parquet_write(struct kl_parquet *c, const struct kl_parquet_write 
     struct kl_segment s = {0};
     enum kl_rc rc = write_segment(c, &collector, arena, &s, err);
     kl_memory_file_deinit(&collector.memory);
+    kl_buf_deinit(&collector.dropped);
     free(collector.stats);
     if (rc == KL_OK) {
         *ret = s;

@@ -19,6 +19,7 @@
 #include "base/steps_scope.h"
 #include "sql/exec/agg.h"
 #include "sql/exec/batch_filter.h"
+#include "sql/exec/dropped.h"
 #include "sql/exec/reads.h"
 #include "sql/exec/routine.h"
 #include "sql/exec/rows.h"
@@ -114,7 +115,7 @@ static size_t max_bytes(const struct run *r) {
  * grouping, windows or DISTINCT. */
 static bool should_use_batches(const struct run *r) {
     const struct kl_select *sel = r->sel;
-    return r->src->batch != NULL && r->limits->max_scan_rows == 0 &&
+    return r->src->batch != NULL && r->limits->max_scan_rows == 0 && !sel->tombstones &&
            (sel->filter != NULL || sel->n_order > 0 || sel->n_aggs > 0 || sel->stages != NULL) &&
            kl_should_use_batches(r->src, r->scanned, r->ev);
 }
@@ -161,7 +162,8 @@ static enum kl_rc next_match(struct run *r, struct kl_err *err) {
         r->mark = kl_arena_mark(r->ev->arena);
         r->marked = true;
         bool pass;
-        KL_TRY(kl_expr_test_row(r->sel->filter, r->ev, &pass, err));
+        KL_TRY(r->sel->tombstones ? kl_dropped__test_row(r->sel->filter, r->ev, &pass, err)
+                                  : kl_expr_test_row(r->sel->filter, r->ev, &pass, err));
         if (pass) {
             return KL_OK;
         }
@@ -200,9 +202,25 @@ static enum kl_rc lock_row(struct run *r, const struct kl_val *out, bool *ret_sk
     return KL_OK;
 }
 
+/* Fails if the query reads deleted rows, and one of the values was dropped. */
+static enum kl_rc check_retained(const struct run *r, const struct kl_val *vals, size_t n, struct kl_err *err) {
+    return r->sel->tombstones ? kl_dropped__check(vals, n, err) : KL_OK;
+}
+
+/* Evaluates an output or a sort key. If it reads a dropped value, the result is that value, for check_retained. An
+ * output thus fails only when its row is sent, and not if LIMIT or OFFSET excludes the row after the sort. */
+static enum kl_rc evaluate(const struct run *r, const struct kl_expr *e, struct kl_val *ret, struct kl_err *err) {
+    const struct kl_val *dropped = r->sel->tombstones ? kl_dropped__find(e, r->row) : NULL;
+    if (dropped == NULL) {
+        return kl_expr_eval(e, r->ev, ret, err);
+    }
+    *ret = *dropped;
+    return KL_OK;
+}
+
 static enum kl_rc project(struct run *r, struct kl_err *err) {
     for (size_t i = 0; i < r->sel->n_output; i++) {
-        KL_TRY(kl_expr_eval(r->sel->output[i], r->ev, &r->out[i], err));
+        KL_TRY(evaluate(r, r->sel->output[i], &r->out[i], err));
     }
     return kl_eval_charge(r->ev, kl_row_copy_steps(r->out, r->sel->n_output), err);
 }
@@ -212,6 +230,8 @@ static enum kl_rc begin(struct run *r, struct kl_err *err) {
 }
 
 static enum kl_rc send(struct run *r, const struct kl_val *vals, struct kl_err *err) {
+    KL_TRY(check_retained(r, vals, r->sel->n_output, err));
+
     /* A sink that exhausts the budget discards its result, so the statement can restart even after its first row. */
     struct kl_steps *outer = kl_steps_enter(r->ev->steps);
     KL_TRY(kl_steps_leave(outer, r->sink->row(r->sink, vals, err), err));
@@ -307,7 +327,7 @@ static enum kl_rc project_early(struct run *r, struct kl_err *err) {
         } else if (kl_expr_volatile(sel->output[i])) {
             r->out[i] = r->keys[key_of_output(sel, i)];
         } else {
-            KL_TRY(kl_expr_eval(sel->output[i], r->ev, &r->out[i], err));
+            KL_TRY(evaluate(r, sel->output[i], &r->out[i], err));
         }
     }
     for (size_t i = 0; i < r->n_late_inputs; i++) {
@@ -327,7 +347,7 @@ static enum kl_rc project_late(struct run *r, const struct kl_val *early, struct
     for (size_t i = 0; i < sel->n_output; i++) {
         r->out[i] = early[i];
         if (is_late(sel, i)) {
-            KL_TRY(kl_expr_eval(sel->output[i], r->ev, &r->out[i], err));
+            KL_TRY(evaluate(r, sel->output[i], &r->out[i], err));
             KL_TRY(kl_eval_charge(r->ev, kl_row_copy_steps(&r->out[i], 1), err));
         }
     }
@@ -424,7 +444,8 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
 static void narrow_top_n_range(const struct run *r, const struct kl_sorter *s) {
     struct kl_range_values *d = r->limits->top_n_range;
     const struct kl_order_key *k = r->sel->order;
-    if (!d || s->n < s->bound || k->expr->kind != KL_EXPR_KIND_SLOT) {
+    /* The statistics of a segment omit the values that its deleted rows have dropped. */
+    if (!d || s->n < s->bound || k->expr->kind != KL_EXPR_KIND_SLOT || r->sel->tombstones) {
         return;
     }
     const struct kl_val *last = &s->rows[0]->vals[0];
@@ -448,6 +469,7 @@ static enum kl_rc begin_external_sort(struct run *r, struct kl_sorter *s, struct
 
     KL_TRY(kl_sorter__finish(s, r->ev->steps, err));
     for (size_t i = 0; i < s->n; i++) {
+        KL_TRY(check_retained(r, s->rows[i]->vals + s->n_keys, r->sel->n_output, err));
         KL_TRY(external->add(external, s->rows[i]->vals, s->rows[i]->vals + s->n_keys, err));
     }
     kl_sorter__release(s);
@@ -461,8 +483,11 @@ static enum kl_rc add_sorted_row(struct run *r, struct kl_sorter *s, struct kl_e
         (s->bound == UINT64_MAX || s->used_bytes > s->max_bytes / TOP_ROWS_SHARE)) {
         KL_TRY(begin_external_sort(r, s, err));
     }
-    return external != NULL && external->has_begun ? external->add(external, r->keys, r->out, err)
-                                                   : kl_sorter__add(s, r->keys, r->out, err);
+    if (external == NULL || !external->has_begun) {
+        return kl_sorter__add(s, r->keys, r->out, err);
+    }
+    KL_TRY(check_retained(r, r->out, r->sel->n_output, err)); /* a file would store a plain NULL */
+    return external->add(external, r->keys, r->out, err);
 }
 
 /* Feeds matching rows to the sorter, until the source ends or no later row can be in the result. */
@@ -473,8 +498,9 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
         /* Decode only the columns of the sort keys for now, because with a LIMIT, the sorter may reject the row. */
         KL_TRY(fill(r, r->sel->n_filter_slots, r->sel->n_order_slots, err));
         for (size_t i = 0; i < r->sel->n_order; i++) {
-            KL_TRY(kl_expr_eval(r->sel->order[i].expr, r->ev, &r->keys[i], err));
+            KL_TRY(evaluate(r, r->sel->order[i].expr, &r->keys[i], err));
         }
+        KL_TRY(check_retained(r, r->keys, r->sel->n_order, err));
         if (r->sel->n_presorted > 0 && kl_sorter__is_past(s, r->keys, r->sel->n_presorted)) {
             break;
         }
@@ -572,7 +598,8 @@ static enum kl_rc run_rows(struct run *r, struct kl_err *err) {
 static enum kl_rc next_filled(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
     struct run *r = KL_CONTAINER_OF(s, struct run, matches);
     KL_TRY(next_match(r, err));
-    return fill(r, r->sel->n_filter_slots, r->sel->n_slots, err);
+    KL_TRY(fill(r, r->sel->n_filter_slots, r->sel->n_slots, err));
+    return check_retained(r, r->row, r->sel->n_slots, err);
 }
 
 /* Reads the next matching row as the input of grouping, windows or DISTINCT, and charges its cost to ev->budget. */
@@ -677,6 +704,7 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
     struct kl_select_limits limits = *r->limits;
     struct run after = *r;
     rest.filter = NULL;
+    rest.tombstones = false;
     limits.top_n_range = NULL;
     after.sel = &rest;
     after.limits = &limits;

@@ -1,7 +1,9 @@
 /* Row decoding that all sources over stored rows share, and simple sources over values in memory. */
 #include "base/fault.h"
 #include "storage/scan/deterministic.h"
+#include "storage/scan/dropped_values.h"
 #include "storage/scan/scan_internal.h"
+#include "types/dropped_value.h"
 #include "types/row_batch.h"
 
 #include <stdlib.h>
@@ -27,6 +29,9 @@ enum kl_rc kl__fill_slots(const struct kl_table *t, const struct kl_row_view *v,
             break;
         default:
             KL_TRY(kl_table_get(t, v, (unsigned)slots[i], arena, &row[i]));
+            if (v->head.tombstone && row[i].null && kl__value_is_dropped(t, v, (unsigned)slots[i])) {
+                row[i] = kl_val_dropped(row[i].type, t->cols[slots[i]].name);
+            }
         }
     }
     return KL_OK;

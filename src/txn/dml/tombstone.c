@@ -1,9 +1,12 @@
 #include "txn/dml/tombstone.h"
 
+#include "base/format.h"
 #include "catalog/account_table.h"
+#include "kv/dropped.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "topic_log/topic_log.h"
+#include "types/dropped_value.h"
 
 #define WHOLE_ROWS_BYTES ((size_t)16 << 20)
 #define WHOLE_ROWS_SHARE 16 /* the divisor of the user's memory limit, because each row is held several times */
@@ -27,7 +30,7 @@ static bool links_rows(const struct kl_table *t, size_t col) {
     return false;
 }
 
-/* Encodes a tombstone again, with NULL in place of long values, and stores it in the scratch arena. Leaves *ret
+/* Encodes a tombstone again, without its long values, and stores it in the scratch arena. Leaves *ret
  * unchanged if the row has no such value. Live queries depend on the length of the values that are kept
  * (live/reader.c). */
 static enum kl_rc shorten(
@@ -39,7 +42,7 @@ static enum kl_rc shorten(
     for (size_t i = 0; i < t->n_cols; i++) {
         bool is_long = !row[i].null && row[i].len > KL_TOMBSTONE_VALUE_BYTES && t->cols[i].pk_pos == 0 &&
                        !(keeps_links && links_rows(t, i));
-        values[i] = is_long ? kl_val_null(t->cols[i].type.id) : row[i];
+        values[i] = is_long ? kl_val_dropped(t->cols[i].type.id, t->cols[i].name) : row[i];
         has_long |= is_long;
     }
     if (!has_long && head.schema_version == t->version) { /* an older version may have values of dropped columns */
@@ -49,8 +52,12 @@ static enum kl_rc shorten(
     head.schema_version = t->version;
     kl_buf_clear(&d->writer->value);
     KL_TRY(kl_row_encode(t->layout, &head, values, &d->writer->value, d->err));
+    if (has_long && KL_WRITES(KL_FORMAT_0_4)) { /* before that, readers recognize only those of NOT NULL columns */
+        char bitmap[KL_ROW_MAX_COLS / 8];
+        kl_row_put_dropped(kl_row_dropped_bitmap(values, t->n_cols, bitmap), &d->writer->value);
+    }
     *ret = kl_arena_dup(&d->writer->scratch, kl_buf_view(&d->writer->value));
-    return ret->ptr != NULL ? KL_OK : kl_fail_memory(d->err);
+    return ret->ptr != NULL && !d->writer->value.failed ? KL_OK : kl_fail_memory(d->err);
 }
 
 size_t kl__whole_rows_bytes(const struct kl__dml *d) {

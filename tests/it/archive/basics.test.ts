@@ -289,7 +289,7 @@ test('FLUSH_POLICY is applied to each partition separately', { singleGroup: 'tim
   }
 });
 
-test("deleted values that do not fit the column's new type are read as NULL", {
+test("deleted values that do not fit the column's new type count as dropped", {
   singleGroup: 'earlier test',
 }, async () => {
   await root.all(
@@ -301,18 +301,18 @@ test("deleted values that do not fit the column's new type are read as NULL", {
   await root.all(
     'DELETE FROM c.prices WHERE id > 2; ALTER TABLE c.prices ALTER COLUMN price TYPE INT USING price::INT',
   );
-  const deletedRows = async () =>
-    plain(await root.rows('SELECT id, price FROM c.prices WHERE _deleted = TRUE ORDER BY id'));
-  const deleted = [
-    [1, null],
-    [3, null],
-    [4, null],
-  ];
-  assert.deepEqual(await deletedRows(), deleted);
+  const assertDropped = async () => {
+    const ids = plain(await root.rows('SELECT id FROM c.prices WHERE _deleted = TRUE ORDER BY id'));
+    assert.deepEqual(ids, [[1], [3], [4]]);
+    for (const id of ids) {
+      await root.fail('SELECT price FROM c.prices WHERE _deleted = TRUE AND id = $1', undefined, /not retained/, id);
+    }
+  };
+  await assertDropped();
   await flush(root, 'c.prices');
-  assert.deepEqual(await deletedRows(), deleted);
+  await assertDropped();
   await compact(root, 'c.prices');
-  assert.deepEqual(await deletedRows(), deleted);
+  await assertDropped();
   assert.deepEqual(plain(await root.rows('SELECT id, price FROM c.prices')), [[2, 5]]);
 });
 

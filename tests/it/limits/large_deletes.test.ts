@@ -40,9 +40,16 @@ async function create(table: string, { thread = 'INT', options = '', isArchived 
 const count = async (table: string) => Number(await ann.value(`SELECT count(*) FROM ${table}`));
 async function assertShortened(table: string): Promise<void> {
   assert.equal(await count(table), 0);
-  const deleted = await ann.objects(`SELECT title, body IS NULL AS is_short FROM ${table} WHERE _deleted = TRUE`);
+  const deleted = await ann.objects(`SELECT id, title FROM ${table} WHERE _deleted = TRUE ORDER BY _seq`);
   assert.equal(new Set(deleted.map((row) => row.title)).size, ROWS);
-  assert.equal(deleted.filter((row) => !row.is_short).length, KEPT);
+  const length = `SELECT length(body) FROM ${table} WHERE _deleted = TRUE AND id = $1`;
+  for (const [i, { id }] of deleted.entries()) {
+    if (i < KEPT) {
+      assert.equal(await ann.value(length, [id]), ROW_BYTES);
+    } else {
+      await ann.fail(length, undefined, /"body" was not retained/, [id]);
+    }
+  }
 }
 
 test('live queries, indexes, RETURNING, quotas and topic conditions see the whole rows', async () => {

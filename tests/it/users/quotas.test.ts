@@ -194,10 +194,9 @@ test('inserting and deleting in a loop retains a bounded amount', async () => {
   }
   await flush(root, 'default.notes');
   assert.deepEqual([await bytes(dora), await kb(dora, 'deleted_bytes')], [0, 90]);
-  assert.deepEqual(await dora.rows('SELECT id, length(body) FROM notes WHERE _deleted = true AND id < 2 ORDER BY id'), [
-    [0, 90_000],
-    [1, null],
-  ]);
+  const length = 'SELECT length(body) FROM notes WHERE _deleted = true AND id = $1';
+  assert.equal(await dora.value(length, [0]), 90_000);
+  await dora.fail(length, undefined, /"body" was not retained/, [1]);
 });
 
 test('a resumed subscription loses deleted rows whose policy reads a value that was not retained', async () => {

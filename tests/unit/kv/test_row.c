@@ -1,6 +1,8 @@
 /* Tests the row codec: round trips for all types, the documented byte layout, lineage (the _seq of a row's first and
  * previous versions), tombstones and corrupt input. */
+#include "kv/dropped.h"
 #include "store_test.h"
+#include "types/dropped_value.h"
 
 static const struct kl_type column_types[] = {
     {.id = KL_T_BOOLEAN},
@@ -178,6 +180,33 @@ static void test_tombstone_of_a_row_that_was_not_read(void **state) {
     assert_ok(kl_row_open(&l, kl_buf_view(&row), 100, &view));
     assert_same_head(&view.head, &head);
     kl_buf_deinit(&row);
+    kl_layout_deinit(&l);
+}
+
+/* Checks the bytes that list the dropped values of a tombstone, and that no other row may have them. */
+static void test_dropped_values(void **state) {
+    const struct kl_layout_col cols[] = {{1, KL_TYPE(TEXT)}, {2, KL_TYPE(TEXT)}};
+    const struct kl_val vals[] = {kl_val_null(KL_T_TEXT), kl_val_dropped(KL_T_TEXT, "body")};
+    struct kl_layout l;
+    kl_layout_init(&l, 1, cols, KL_LEN(cols));
+    for (int is_tombstone = 0; is_tombstone < 2; is_tombstone++) {
+        const struct kl_row_head head = {.schema_version = 1, .tombstone = is_tombstone, .seq = 9, .origin_seq = 9};
+        kl_auto_buf row = {0};
+        struct kl_row_view view;
+        char bitmap[KL_ROW_MAX_COLS / 8];
+        bool is_dropped;
+        assert_ok(kl_row_encode(&l, &head, vals, &row, NULL));
+        assert_ok(kl_row_open(&l, kl_buf_view(&row), 9, &view));
+        assert_false(kl_row_get_dropped(&view, 1, &is_dropped));
+
+        kl_row_put_dropped(kl_row_dropped_bitmap(vals, KL_LEN(vals), bitmap), &row);
+        assert_memory_equal(row.data + row.len - 2, "\1\2", 2);
+        assert_int_equal(kl_row_open(&l, kl_buf_view(&row), 9, &view), is_tombstone ? KL_OK : KL_E_CORRUPT);
+        for (unsigned c = 0; is_tombstone && c < KL_LEN(cols); c++) {
+            assert_true(kl_row_get_dropped(&view, c, &is_dropped));
+            assert_int_equal(is_dropped, c == 1);
+        }
+    }
     kl_layout_deinit(&l);
 }
 
@@ -372,6 +401,7 @@ int main(void) {
         cmocka_unit_test(test_round_trip),
         cmocka_unit_test(test_tombstone_keeps_values_and_lineage),
         cmocka_unit_test(test_tombstone_of_a_row_that_was_not_read),
+        cmocka_unit_test(test_dropped_values),
         cmocka_unit_test(test_bytes_are_as_documented),
         cmocka_unit_test(test_null_vector_has_no_bytes),
         cmocka_unit_test(test_corrupt_rows),
