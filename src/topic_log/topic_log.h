@@ -71,7 +71,8 @@ bool kl_publisher_wants(const struct kl_publisher *p, uint32_t table_id);
 bool kl_publisher_wants_op(const struct kl_publisher *p, uint32_t table_id, enum kl_change_op op);
 /* Returns true if a source publishes more than the keys of the table's deleted rows. */
 bool kl_publisher_wants_deleted_values(const struct kl_publisher *p, uint32_t table_id);
-/* Returns true if publishing the change reads more than its key, for a payload or for a condition without a result. */
+/* Returns true if publishing the change reads more than the key of its old row, for a payload or for a condition
+ * without a result. */
 bool kl_publisher_reads_values(const struct kl_publisher *p, const struct kl_change *c);
 /* Returns true if a source selects the change, so that its commit produces a message. */
 bool kl_publisher_wants_change(struct kl_publisher *p, const struct kl_change *c);

@@ -40,6 +40,7 @@
 /* The time allowed for writing a large transaction to files grows by one millisecond per this many operations. Even a
  * busy machine needs only a tenth of that time. */
 #define OPS_PER_MS 50
+#define BYTES_PER_MS ((size_t)32 << 10) /* it also grows with their size, because a few rows can be large */
 /* The same for the time beyond KL__ID_LEAD_MS. It has no margin, because the transaction waits for the unused part. */
 #define FAST_OPS_PER_MS 1000
 
@@ -96,7 +97,8 @@ static void limit_lead(struct kl_engine *e, const struct kl_snowflake_block *ids
 static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_err *err) {
     KL_ASSERT(ws->prepared && ws->bulks == NULL);
     struct kl__writer *w = &ws->writer;
-    size_t ahead_ms = KL_MIN(AHEAD_MS + n_ops / OPS_PER_MS, KL__ID_LEAD_MS + n_ops / FAST_OPS_PER_MS);
+    size_t needed_ms = AHEAD_MS + n_ops / OPS_PER_MS + kl__workspace_bytes(ws) / BYTES_PER_MS;
+    size_t ahead_ms = KL_MIN(needed_ms, KL__ID_LEAD_MS + n_ops / FAST_OPS_PER_MS);
     ws->ahead = kl_snowflake_propose(ws->engine->options.ids, KL_MAX(w->n_seqs, 1), (int64_t)ahead_ms);
     ws->bulks = kl_xcalloc(w->n_own, sizeof(*ws->bulks));
 
@@ -120,7 +122,7 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     /* History entries are operations of the private batches, so they must be added before those are sorted and written
      * to files. */
     if (ws->writer.journal != NULL) {
-        KL_TRY(kl__journal_put_entries(&ws->writer, err));
+        KL_TRY(kl__journal_put_entries(&ws->writer, &ws->shared_charge, err));
     }
     ws->prepared = true;
     ws->needs_prepare = false;
@@ -163,7 +165,7 @@ bool kl__workspace_try_fast_prepare(struct kl__workspace *ws) {
             return false;
         }
     }
-    if (ws->writer.journal != NULL && kl__journal_put_entries(&ws->writer, NULL) != KL_OK) {
+    if (ws->writer.journal != NULL && kl__journal_put_entries(&ws->writer, NULL, NULL) != KL_OK) {
         return false;
     }
     ws->prepared = true;

@@ -112,9 +112,12 @@ struct kl__workspace {
     size_t indexed_items, indexed_bytes; /* the size at the last kl__workspace_reserve, less any rollbacks */
     bool is_stale;                       /* see kl__workspace_require_fresh */
     bool needs_prepare;                  /* see kl__workspace_needs_prepare */
-    bool prepared;                       /* true if nothing has been written since kl__workspace_prepare */
-    struct kl_snowflake_block seqs;      /* final _seq values of the transaction's rows; n is 0 before the commit */
-    int64_t change;                      /* ID of the commit in the undo history; 0 if there is none */
+    /* The bytes of the batches that count toward the budget of long writes instead of the transaction's: the new rows
+     * of a large change (dml/tombstone.h), and the history entries. */
+    struct kl_charge shared_charge;
+    bool prepared;                  /* true if nothing has been written since kl__workspace_prepare */
+    struct kl_snowflake_block seqs; /* final _seq values of the transaction's rows; n is 0 before the commit */
+    int64_t change;                 /* ID of the commit in the undo history; 0 if there is none */
     /* for each shard, the files to which a large transaction's changes were written before the commit, if any; NULL if
      * no shard has such files */
     struct kl_bulk **bulks;

@@ -52,13 +52,13 @@ bool kl__topic_op_is_foreign(struct kl__workspace *ws, const struct kl_topic_op 
 
 const struct kl_publisher *kl__workspace_publisher(const struct kl__workspace *ws) { return ws->writer.publisher; }
 
-/* Returns a table whose sources in `p` need values that a deletion has dropped (dml/tombstone.h), or NULL. If `cat` is
- * not NULL, the sources are loaded from it. */
+/* Returns a table whose sources in `p` need an old row that a large change lacks (dml/tombstone.h), or NULL. If `cat`
+ * is not NULL, the sources are loaded from it. */
 static const struct kl_table *find_missing_values(
     const struct kl__workspace *ws, struct kl_publisher *p, struct kl_cat *cat) {
     for (size_t i = 0; i < ws->writer.n_changes; i++) {
         const struct kl_change *c = &ws->writer.changes[i];
-        if (c->op != KL_CHANGE_DELETE || c->old_row.len > 0) {
+        if (c->op == KL_CHANGE_INSERT || c->old_row.len > 0) {
             continue;
         }
         if (cat != NULL && kl_cat_table_by_id(cat, c->table->id) != NULL) {
@@ -71,11 +71,11 @@ static const struct kl_table *find_missing_values(
     return NULL;
 }
 
-/* Fails if a source that was added after a large DELETE would publish its rows without their values. */
+/* Fails if a source that was added after a large change would publish its rows without their old values. */
 static enum kl_rc check_new_sources(const struct kl__workspace *ws, const struct kl__writer *w, struct kl_err *err) {
     bool has_sources = false;
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        has_sources |= p->written && kl_publisher_wants_op(w->publisher, p->table->id, KL_CHANGE_DELETE);
+        has_sources |= p->written && kl_publisher_wants(w->publisher, p->table->id);
     }
     const struct kl_table *t = has_sources ? find_missing_values(ws, w->publisher, NULL) : NULL;
     if (t != NULL) {
@@ -93,7 +93,8 @@ static enum kl_rc check_new_sources(const struct kl__workspace *ws, const struct
     }
     if (t != NULL) {
         kl_fail(err, KL_E_UNSUPPORTED,
-            "cannot add a topic source to table \"%s\" after a large DELETE in the same transaction", t->qualified.ptr);
+            "cannot add a topic source to table \"%s\" after a large DELETE or UPDATE in the same transaction",
+            t->qualified.ptr);
         kl_err_hint(err, "Add the source in a transaction of its own.");
         return KL_E_UNSUPPORTED;
     }

@@ -27,6 +27,7 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     kl_arena_init(&ws->arena, PARTITION_BYTES);
     kl__writer_buffers_init(&ws->writer);
     ws->writer.drain.charge = ws->writer.scratch.charge = charge;
+    kl_charge_begin(&ws->shared_charge, kl__workspace_budget(e, false), charge != NULL ? charge->user : KL_S(""));
     return ws;
 }
 
@@ -73,6 +74,7 @@ void kl__workspace_free(struct kl__workspace *ws) {
     kl__txn_end_watches(ws);
     kl__file_copies_end(ws);
     kl__counters_release(&ws->writer.counters);
+    kl_charge_end(&ws->shared_charge);
 
     if (kl__workspace_is_large(ws)) { /* Freeing hundreds of megabytes would block the event loop for too long. */
 

@@ -82,7 +82,7 @@ static enum kl_rc may_omit(
 
 enum kl_rc kl__undo_omits_cascade(struct kl__undo *u, const struct kl__change_record *c,
     const struct kl__change_row *row, const struct kl_referencing *by, bool *ret) {
-    const struct kl__undo_version versions[] = {{row->before, row->before_seq}, {row->after, row->seq}};
+    const struct kl__undo_version versions[] = {kl__undo_before(row), kl__undo_after(row)};
     struct kl__undo_table *t;
     struct kl__parent_entry entry;
     *ret = false;

@@ -3,6 +3,7 @@
 #include "auth/agent.h"
 #include "modules/undo/internal.h"
 #include "sql/func/func.h"
+#include "storage/history/versions.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/closed_tables.h"
 #include "storage/writer/shard_map.h"
@@ -252,10 +253,31 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
 
 /* ---- rows ---- */
 
+enum kl_rc kl__undo_load(struct kl__undo *u, const struct kl__undo_table *t, struct kl__undo_version *v) {
+    if (v->bytes.len == 0 || v->bytes.ptr != NULL) {
+        return KL_OK;
+    }
+    const struct kl__partition p = {.engine = u->call->engine,
+        .table = t->table,
+        .scope = t->dml.scope,
+        .snap = u->call->snap,
+        .thread = KL_THREAD_BACKGROUND,
+        .until = &u->call->ctx->until};
+    KL_TRY(kl_deadline_check(p.until, u->err)); /* the rows may be large */
+    enum kl_rc rc = v->entry_seq != 0 ? kl__entry_version(&p, v->entry_seq, v->seq, u->scratch, &v->bytes, u->err)
+                                      : kl__stored_version(&p, v->seq, u->scratch, &v->bytes, u->err);
+    if (rc == KL_E_NOT_FOUND) {
+        return kl_fail(u->err, KL_E_CORRUPT, "row %lld of table %s is missing from its snapshot", (long long)v->seq,
+            t->table->qualified.ptr);
+    }
+    return rc;
+}
+
 enum kl_rc kl__undo_open(
     struct kl__undo *u, const struct kl__undo_table *t, struct kl__undo_version v, struct kl_val *ret) {
     const struct kl_table *table = t->table;
     struct kl_row_view view;
+    KL_TRY(kl__undo_load(u, t, &v));
     enum kl_rc rc = kl_table_open_row(table, v.bytes, v.seq, &view);
     for (size_t i = 0; rc == KL_OK && i < table->n_cols; i++) {
         rc = kl_table_get(table, &view, (unsigned)i, u->scratch, &ret[i]);

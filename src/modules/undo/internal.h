@@ -52,9 +52,20 @@ struct kl__undo_step {
 };
 
 struct kl__undo_version {
-    struct kl_slice bytes; /* the encoded row; empty if the row does not exist */
+    /* The encoded row, which is empty if the row does not exist. A large undo keeps only its length, with a NULL
+     * pointer, so read it through kl__undo_load. */
+    struct kl_slice bytes;
     int64_t seq;
+    int64_t entry_seq; /* the history entry that has the version, or 0 if it is a current row */
 };
+/* Returns the old row of a history entry, which borrows the bytes of `row`. */
+static inline struct kl__undo_version kl__undo_before(const struct kl__change_row *row) {
+    return (struct kl__undo_version){row->before, row->before_seq, row->seq};
+}
+/* Returns the new row in the same way. */
+static inline struct kl__undo_version kl__undo_after(const struct kl__change_row *row) {
+    return (struct kl__undo_version){row->after, row->seq, row->seq};
+}
 /* A version of a row from between its changes, which supplies the columns that were added since the first change. */
 struct kl__undo_donor {
     struct kl__undo_donor *older;
@@ -127,6 +138,9 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
 void kl__undo_refresh_policies(struct kl__undo *u);
 /* Returns true if an error is caused by a single row, so that the row is skipped instead of failing the statement. */
 bool kl__undo_is_row_error(enum kl_rc rc);
+/* Makes v->bytes readable. If the version is not held, reads it from the snapshot into the scratch arena, so `v` must
+ * be a copy that does not outlive that memory. */
+enum kl_rc kl__undo_load(struct kl__undo *u, const struct kl__undo_table *t, struct kl__undo_version *v);
 /* Decodes a row version into `ret`: one value for each column of the current definition, followed by _seq. Returns
  * KL_E_TYPE if a value does not fit its column's new type. */
 enum kl_rc kl__undo_open(

@@ -16,14 +16,17 @@ bool kl__undo_has_new_columns(const struct kl_table *t) {
 }
 
 /* Copies a column from the oldest of the donors that have it. Leaves *ret unchanged if there is none. */
-static enum kl_rc copy_column(struct kl__undo *u, const struct kl_table *t, const struct kl__undo_donor *donors,
-    size_t col, struct kl_val *ret, bool *ret_found) {
+static enum kl_rc copy_column(struct kl__undo *u, const struct kl__undo_table *table,
+    const struct kl__undo_donor *donors, size_t col, struct kl_val *ret, bool *ret_found) {
+    const struct kl_table *t = table->table;
     for (const struct kl__undo_donor *d = donors; d != NULL; d = d->older) {
         struct kl_row_view row;
-        if (d->version.bytes.len == 0) {
+        struct kl__undo_version donor = d->version;
+        if (donor.bytes.len == 0) {
             continue;
         }
-        KL_TRY(kl_table_open_row(t, d->version.bytes, d->version.seq, &row));
+        KL_TRY(kl__undo_load(u, table, &donor));
+        KL_TRY(kl_table_open_row(t, donor.bytes, donor.seq, &row));
         if (!kl_version_lacks_column(t, row.head.schema_version, col)) {
             *ret_found |= kl_table_get(t, &row, (unsigned)col, u->scratch, ret) == KL_OK;
         }
@@ -40,8 +43,10 @@ static enum kl_rc complete(struct kl__undo *u, struct kl__undo_table *t, const s
     if (v->bytes.len == 0) {
         return KL_OK;
     }
-    KL_TRY(kl_row_head(v->bytes, v->seq, &head));
-    enum kl_rc rc = head.schema_version != table->version ? kl__undo_open(u, t, *v, t->a) : KL_E_UNCHANGED;
+    struct kl__undo_version loaded = *v;
+    KL_TRY(kl__undo_load(u, t, &loaded));
+    KL_TRY(kl_row_head(loaded.bytes, loaded.seq, &head));
+    enum kl_rc rc = head.schema_version != table->version ? kl__undo_open(u, t, loaded, t->a) : KL_E_UNCHANGED;
     if (rc == KL_E_UNCHANGED || rc == KL_E_TYPE) {
         kl_err_clear(u->err);
         return KL_OK;
@@ -56,7 +61,7 @@ static enum kl_rc complete(struct kl__undo *u, struct kl__undo_table *t, const s
             continue;
         }
         if (kl_column_was_filled(table, i)) {
-            KL_TRY(copy_column(u, table, donors, i, &t->a[i], &found));
+            KL_TRY(copy_column(u, t, donors, i, &t->a[i], &found));
         }
         if (!found && uses_defaults) {
             const struct kl_expr **defaults = t->rules.plan->write->defaults;

@@ -75,8 +75,8 @@ static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct k
         return KL_OK;
     }
     kl_arena_reset(u->scratch);
-    KL_TRY(version_json(u, t, (struct kl__undo_version){row->before, row->before_seq}, &key, &before));
-    KL_TRY(version_json(u, t, (struct kl__undo_version){row->after, row->seq}, &key, &after));
+    KL_TRY(version_json(u, t, kl__undo_before(row), &key, &before));
+    KL_TRY(version_json(u, t, kl__undo_after(row), &key, &after));
     if (before.len == 0 && after.len == 0) {
         return KL_OK;
     }

@@ -120,7 +120,9 @@ static enum kl_rc set_target(struct kl__undo *u, struct kl__undo_row *r, struct 
     }
 
     struct kl_row_head head;
-    KL_TRY(kl_row_head(r->target.bytes, r->target.seq, &head));
+    struct kl__undo_version target = r->target;
+    KL_TRY(kl__undo_load(u, r->undo_table, &target));
+    KL_TRY(kl_row_head(target.bytes, target.seq, &head));
     head.schema_version = d->table->version;
     kl_buf_clear(&u->writer->row);
     KL_TRY(kl_row_encode(d->table->layout, &head, vals, &u->writer->row, u->err));

@@ -19,6 +19,7 @@
 #include "storage/quota/documents.h"
 #include "storage/quota/quota.h"
 #include "txn/dml/allowance.h"
+#include "txn/dml/tombstone.h"
 
 #define STEPS_MAX 20 /* enough for the deepest nesting of triggers */
 #define ARENA_BYTES ((size_t)1 << 30)
@@ -45,6 +46,7 @@ static enum kl_rc compare_versions(struct kl__undo *u, struct kl__undo_table *t,
         return KL_OK;
     }
 
+    struct kl_arena_mark mark = kl_arena_mark(u->scratch);
     enum kl_rc rc = kl__undo_open(u, t, a, t->a);
     if (rc == KL_OK) {
         rc = kl__undo_open(u, t, b, t->b);
@@ -59,12 +61,23 @@ static enum kl_rc compare_versions(struct kl__undo *u, struct kl__undo_table *t,
     for (size_t i = 0; *ret_same && i < t->table->n_cols; i++) {
         *ret_same = kl_val_same(&t->a[i], &t->b[i]);
     }
+    kl_arena_rewind(u->scratch, mark);
     return KL_OK;
 }
 
-static enum kl_rc copy_version(struct kl__undo *u, struct kl__undo_version v, struct kl__undo_version *ret) {
-    *ret = (struct kl__undo_version){v.bytes.len > 0 ? kl_arena_dup(&u->arena, v.bytes) : KL_SLICE_NONE, v.seq};
-    return v.bytes.len == 0 || ret->bytes.ptr != NULL ? KL_OK : kl_fail_memory(u->err);
+/* Keeps a version until the statement ends. Once the undo holds many rows, it keeps only a reference to a long version
+ * that the snapshot has. */
+static enum kl_rc keep_version(
+    struct kl__undo *u, const struct kl__undo_table *t, struct kl__undo_version v, struct kl__undo_version *ret) {
+    bool is_reference = v.bytes.len > KL_TOMBSTONE_VALUE_BYTES && v.seq < KL_PROVISIONAL_SEQ &&
+                        u->arena.used > kl__whole_rows_bytes(&t->dml);
+    *ret = v;
+    if (v.bytes.len == 0 || is_reference) {
+        ret->bytes.ptr = NULL;
+        return KL_OK;
+    }
+    ret->bytes = kl_arena_dup(&u->arena, v.bytes);
+    return ret->bytes.ptr != NULL ? KL_OK : kl_fail_memory(u->err);
 }
 
 /* ---- gather ---- */
@@ -147,7 +160,7 @@ static enum kl_rc link_moved(struct kl__undo *u, struct kl__undo_row *r, const s
  * that is not being undone came in between. */
 static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
     struct kl__undo *u = ctx;
-    const struct kl__undo_version before = {row->before, row->before_seq}, after = {row->after, row->seq};
+    const struct kl__undo_version before = kl__undo_before(row), after = kl__undo_after(row);
     struct kl_arena_mark mark = kl_arena_mark(u->scratch);
     struct kl__undo_table *t;
     struct kl__undo_row *r;
@@ -170,11 +183,11 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
         r->blocks_group |= r->group != NULL; /* the update of the key precedes the gap */
         r->steps = NULL;
         r->donors = NULL;
-        KL_TRY(copy_version(u, before, &r->before));
+        KL_TRY(keep_version(u, t, before, &r->before));
     }
     struct kl__undo_step *step = KL_ARENA_NEW(&u->arena, struct kl__undo_step);
     KL_TRY_ALLOC(step != NULL, u->err);
-    KL_TRY(copy_version(u, after, &r->after));
+    KL_TRY(keep_version(u, t, after, &r->after));
     *step = (struct kl__undo_step){r->steps, u->change};
     r->steps = step;
     if (t->table->n_pk > 0 && row->op != KL_CHANGE_UPDATE) {
@@ -304,7 +317,7 @@ static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
             u->err, KL_E_CORRUPT, "primary key entry of table %s points to a missing row", d->table->qualified.ptr);
     }
     KL_TRY(rc);
-    return copy_version(u, current, &r->current);
+    return keep_version(u, r->undo_table, current, &r->current);
 }
 
 /* Fails, and removes the row's key from the result, if the policies hide the row from the caller. Through a foreign key
@@ -506,9 +519,9 @@ static enum kl_rc follow_trigger(struct kl__undo *u, const struct kl_change *c, 
     if (t == NULL || t->rows.count == 0) {
         return KL_OK;
     }
-    const struct kl__undo_version old = {c->old_row, c->prev_seq}, new = {c->new_row, c->seq};
+    const struct kl__undo_version new = {.bytes = c->new_row, .seq = c->seq}; /* a tombstone has its row's identity */
     struct kl_key identity;
-    KL_TRY(identify_row(u, t, c->op == KL_CHANGE_DELETE ? old : new, &identity));
+    KL_TRY(identify_row(u, t, new, &identity));
     struct kl__undo_row *r = kl_map_get(&t->rows, kl_key_view(&identity));
     if (r == NULL && c->op == KL_CHANGE_INSERT && t->has_reverted_rows) {
         /* The new row compensates for a reverted one, as in a ledger, or replaces it under a generated key. Keeping it

@@ -56,7 +56,9 @@ static enum kl_rc clear_current(struct kl__undo *u, struct kl__undo_row *r) {
         return KL_OK;
     }
     if (r->target.bytes.len == 0) {
-        KL_TRY(kl__dml_delete(&t->dml, r->current.bytes, r->current.seq, t->a));
+        struct kl__undo_version current = r->current;
+        KL_TRY(kl__undo_load(u, t, &current));
+        KL_TRY(kl__dml_delete(&t->dml, current.bytes, current.seq, t->a));
         r->tombstone_seq = u->writer->changes[u->writer->n_changes - 1].seq;
         return KL_OK;
     }
@@ -96,10 +98,13 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
         return KL_OK;
     }
     KL_TRY(kl__check_disk_space(u->call->engine, u->err));
+    struct kl__undo_version current = r->current, target = r->target;
+    KL_TRY(kl__undo_load(u, t, &current));
+    KL_TRY(kl__undo_load(u, t, &target));
     if (replaces) {
-        KL_TRY(kl__undo_open(u, t, r->current, t->a));
+        KL_TRY(kl__undo_open(u, t, current, t->a));
     }
-    KL_TRY(kl__undo_open(u, t, r->target, vals));
+    KL_TRY(kl__undo_open(u, t, target, vals));
     for (size_t i = 0; i < d->table->n_cols; i++) {
         /* Check the value against the column's current definition, because a NOT NULL constraint, a length limit or an
          * enum type may have been added since the change. */
@@ -108,7 +113,7 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
     KL_TRY(kl__dml_finish_row(d, NULL, vals));
     KL_TRY(check_files(u, r, replaces ? t->a : NULL, vals));
     if (replaces || d->table->n_pk == 0) {
-        const struct kl__undo_version *v = replaces ? &r->current : &r->target;
+        const struct kl__undo_version *v = replaces ? &current : &target;
         KL_TRY(kl_row_head(v->bytes, v->seq, &head));
     }
     if (replaces) {
@@ -126,7 +131,7 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
         KL_TRY(kl__journal_mark_moved(d->writer, seq, r->moved_to->tombstone_seq, u->err));
     }
     return kl__dml_record_change(d, replaces ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT, seq, r->current.seq,
-        kl_buf_view(&d->writer->row), r->current.bytes);
+        kl_buf_view(&d->writer->row), current.bytes);
 }
 
 /* ---- foreign keys ---- */

@@ -155,8 +155,12 @@ bool kl__journal_covers(const struct kl__writer *w, const struct kl_table *t);
 /* Records that the inserted row `seq` is the row of the tombstone `former_seq` with a new key. Requires w->journal. */
 enum kl_rc kl__journal_mark_moved(struct kl__writer *w, int64_t seq, int64_t former_seq, struct kl_err *err);
 /* Adds the commit's history entries to the batches of `w`. Call after the last statement, if w->journal is set. Returns
- * KL_E_TOO_LARGE if an agent's commit exceeds its limits or memory runs out. */
-enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err);
+ * KL_E_TOO_LARGE if the commit exceeds its limits or memory runs out.
+ *
+ * The entries are added to `charge`, which must last as long as the batches. The old rows that the changes lack
+ * (txn/dml/tombstone.h) are read from storage; returns KL_E_CONFLICT if one has been replaced. A thread that may not
+ * block passes NULL for `charge`, and gets KL_E_NEEDS_POOL for such a row. */
+enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_charge *charge, struct kl_err *err);
 /* Adds the change records to the batches of the shards. Call on the committing writer thread, after
  * kl__journal_put_entries. `seqs` maps an optimistic transaction's provisional _seq values to their final ones, and is
  * NULL for any other commit. Returns the id of the change, or 0 if no history was recorded. */

@@ -7,8 +7,12 @@
 #include "base/format.h"
 #include "catalog/cron_tables.h"
 #include "storage/history/internal.h"
+#include "storage/history/versions.h"
 
 #include <stdlib.h>
+
+#define OLD_ROWS_BYTES_MAX ((size_t)512 << 20)             /* limits the old rows that one commit reads from storage */
+#define OLD_ROW_WAIT_NS ((int64_t)30 * 1000 * 1000 * 1000) /* limits the wait for the storage of an archived row */
 
 struct journal_scope {
     struct journal_scope *next;
@@ -198,7 +202,8 @@ bool kl__journal_covers(const struct kl__writer *w, const struct kl_table *t) {
 }
 
 /* Writes the history entry for the net effect on one row, given its first and last change in the commit. Writes nothing
- * if the row was inserted and then deleted. `source` is the row's first change under any primary key. */
+ * if the row was inserted and then deleted. `source` is the row's first change under any primary key. The entry is
+ * encoded in `value`, which must be empty. */
 static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first, const struct kl_change *last,
     const struct kl_change *source, struct kl_buf *value, struct kl_err *err) {
     const struct kl_scope scope = {
@@ -208,22 +213,14 @@ static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first,
     if (!existed_before && !exists_after) {
         return KL_OK;
     }
-    if (first->op == KL_CHANGE_DELETE && first->old_row.len == 0) { /* see txn/dml/tombstone.h */
-        kl_fail(err, KL_E_UNSUPPORTED,
-            "cannot record the history of table \"%s\" after a large DELETE in the same transaction",
-            last->table->qualified.ptr);
-        kl_err_hint(err, "Commit the DELETE first.");
-        return KL_E_UNSUPPORTED;
-    }
     KL_ASSERT(existed_before == (first->old_row.len > 0) && first->prev_seq < KL_PROVISIONAL_SEQ);
     struct kl__change_table *counts = counts_of(w, &scope, last->table->id);
-    kl_buf_clear(value);
     kl__entry_encode(first->old_row, first->prev_seq, exists_after ? last->new_row : KL_SLICE_NONE, last->seq, value);
     bool has_origin = !existed_before && last->table->n_pk == 0;
     if (has_origin) {
         kl__entry_add_origin(first->new_row, first->seq, value);
-    } else if (!existed_before && source->old_row.len > 0) {
-        kl__entry_add_origin(source->old_row, source->prev_seq, value);
+    } else if (!existed_before && source->op != KL_CHANGE_INSERT) {
+        kl__entry_add_origin(source->new_row, source->seq, value);
     }
     KL_TRY_ALLOC(counts != NULL && !value->failed, err);
     if (!existed_before) {
@@ -241,6 +238,53 @@ static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first,
         kl__history_hold_files(batch, &scope, first, last->seq, &w->scratch);
     }
     return KL_OK;
+}
+
+/* The old rows that a commit reads from storage for its entries. */
+struct old_rows {
+    bool may_read;            /* the thread may block */
+    struct kl_snapshot *snap; /* taken for the first row; owned */
+    size_t bytes;
+};
+
+/* Returns true if the table has been dropped, or has a schema version with which `t` cannot read a new segment. */
+static bool is_outdated(const struct kl__writer *w, const struct kl_table *t) {
+    kl_auto_table *now = kl_catalog_table(w->engine->options.catalog, t->id);
+    return now == NULL || now->version > t->version;
+}
+
+/* Sets c->old_row to the stored version, in the scratch arena. Versions never change,
+ * so the latest state has the one that the statement read, unless the commit is going to conflict. */
+static enum kl_rc read_old_row(struct kl__writer *w, struct old_rows *old, struct kl_change *c, struct kl_err *err) {
+    struct kl_engine *e = w->engine;
+    if (!old->may_read) {
+        return KL_E_NEEDS_POOL;
+    }
+    old->snap = old->snap != NULL ? old->snap : kl_snapshot_take(e->options.store);
+    const struct kl_deadline until = {.deadline_ns = kl_clock_mono_ns() + OLD_ROW_WAIT_NS};
+    const struct kl__partition partition = {.engine = e,
+        .table = c->table,
+        .scope = kl_table_scope(c->table, c->user, e->user_shards),
+        .snap = old->snap,
+        .thread = KL_THREAD_BACKGROUND,
+        .until = &until};
+    enum kl_rc rc = kl__stored_version(&partition, c->prev_seq, &w->scratch, &c->old_row, err);
+    if (rc == KL_E_NOT_FOUND || (rc == KL_E_CORRUPT && is_outdated(w, c->table))) {
+        kl_err_clear(err);
+        return kl_fail(err, KL_E_CONFLICT,
+            "could not serialize access: table \"%s\" was changed concurrently; retry the transaction",
+            c->table->qualified.ptr);
+    }
+    KL_TRY(rc);
+
+    const size_t limit = KL_MIN(kl_charge_limit(w->drain.charge), OLD_ROWS_BYTES_MAX);
+    old->bytes += c->old_row.len;
+    if (old->bytes <= limit) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_TOO_LARGE, "the old rows in the history of the transaction exceed %zu MiB", limit >> 20);
+    kl_err_hint(err, "Change fewer rows in one transaction.");
+    return KL_E_TOO_LARGE;
 }
 
 static int compare_to_change(const void *seq, const void *change) {
@@ -389,7 +433,7 @@ static void put_marks(struct kl__writer *w) {
     }
 }
 
-enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
+enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_charge *charge, struct kl_err *err) {
     struct kl__journal *j = w->journal;
     size_t max_changes = w->n_changes - j->first, n = 0;
     const struct kl_change **recorded = KL_ARENA_ARRAY(&w->drain, const struct kl_change *, 3 * max_changes + 1);
@@ -411,10 +455,27 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
     j->record.id = n > 0 ? recorded[0]->seq : 0;
     j->record.last_seq = n > 0 ? recorded[n - 1]->seq : 0;
     struct kl_buf value = {0};
+    struct old_rows old = {.may_read = charge != NULL};
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        rc = firsts[i] != NULL ? put_entry(w, firsts[i], recorded[i], sources[i], &value, err) : KL_OK;
+        if (firsts[i] == NULL) {
+            continue;
+        }
+        struct kl_arena_mark mark = kl_arena_mark(&w->scratch);
+        struct kl_change first = *firsts[i];
+        if (first.op != KL_CHANGE_INSERT && first.old_row.len == 0) {
+            rc = read_old_row(w, &old, &first, err);
+        }
+        kl_buf_clear(&value);
+        if (rc == KL_OK) {
+            rc = put_entry(w, &first, recorded[i], sources[i], &value, err);
+        }
+        if (rc == KL_OK && charge != NULL) {
+            rc = kl__charge_large_change(charge, value.len, err);
+        }
+        kl_arena_rewind(&w->scratch, mark);
     }
+    kl_snapshot_release(w->engine->options.store, old.snap);
     kl_buf_deinit(&value);
     KL_TRY(rc);
     put_marks(w);
@@ -459,7 +520,7 @@ enum kl_rc kl__journal_end(struct kl__writer *w, int64_t *ret_id, struct kl_err 
     KL_ASSERT(w->kind == KL__ON_WRITER);
     *ret_id = 0;
     if (w->journal != NULL) {
-        KL_TRY(kl__journal_put_entries(w, err));
+        KL_TRY(kl__journal_put_entries(w, NULL, err));
         *ret_id = kl__journal_put_records(w, NULL);
         w->journal = NULL;
     }

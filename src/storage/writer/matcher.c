@@ -204,7 +204,8 @@ void kl__matcher_begin_commit(struct kl__writer *w) {
     const struct kl_engine_options *o = &w->engine->options;
     kl__matcher_end_commit(w);
     for (const struct kl_change *c = w->changes; o->listener.listens != NULL && c < w->changes + w->n_changes; c++) {
-        if (c->op == KL_CHANGE_DELETE && o->listener.listens(o->listener.ctx, c->table->id, c->shard, c->user)) {
+        bool needs_old_rows = c->op == KL_CHANGE_DELETE || (c->op == KL_CHANGE_UPDATE && c->old_row.len == 0);
+        if (needs_old_rows && o->listener.listens(o->listener.ctx, c->table->id, c->shard, c->user)) {
             preceding_snapshot = kl_snapshot_take(o->store);
             return;
         }

@@ -35,8 +35,8 @@ void kl__matcher_reported(struct kl__writer *w);
 bool kl__matcher_await(struct kl_engine *e, uint16_t shard, int64_t seq);
 /* Returns a snapshot as of the commit that the calling thread is reporting, or NULL if no later commit can exist. */
 struct kl_snapshot *kl__matcher_snapshot(void);
-/* Returns a borrowed snapshot from just before that commit. It is NULL if the commit deletes no row that has
- * subscribers, or does not reach the store. */
+/* Returns a borrowed snapshot from just before that commit. It is NULL if the commit does not reach the store,
+ * or if no row that has subscribers is deleted, or updated by a change that lacks the old row. */
 struct kl_snapshot *kl__matcher_preceding_snapshot(void);
 
 /* ---- calls ---- */

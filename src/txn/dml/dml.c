@@ -81,6 +81,7 @@ enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_
     struct kl_slice new_row, struct kl_slice old_row) {
     struct kl_change c = {.op = op, .seq = seq, .prev_seq = prev, .new_row = new_row, .old_row = old_row};
     KL_TRY(prepare_change(d, &c));
+    KL_TRY(kl__omit_old_row(d, &c));
     return kl__writer_change(d->writer, &c, d->err);
 }
 
@@ -96,6 +97,7 @@ enum kl_rc kl__dml_record_deletion(
         c.new_row = shortened;
         c.old_row = KL_SLICE_NONE;
     }
+    KL_TRY(kl__omit_old_row(d, &c));
     return kl__writer_change(d->writer, &c, d->err);
 }
 

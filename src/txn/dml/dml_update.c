@@ -1,5 +1,5 @@
 /* UPDATE and DELETE. The matching rows are collected first and written afterwards, so that no iterator sees the
- * statement's own writes. A DELETE holds only the first few megabytes, and reads the other rows one at a time.
+ * statement's own writes. A statement holds only the first few megabytes, and reads the other rows one at a time.
  *
  * Rows are matched in one of two ways. The native filter tests rows found by primary key, index or scan. Alternatively,
  * a query supplies their _seq values (UPDATE ... FROM, DELETE ... USING, and conditions with subqueries).
@@ -28,7 +28,7 @@ struct match {
     int64_t seq;
     struct kl_slice bytes;      /* the old row, in the scratch arena; empty if the row is deleted without being read */
     const struct kl_val *input; /* row of the statement's input query that supplies the new values, or NULL */
-    bool is_postponed;          /* `bytes` is empty, because the row is read when it is deleted */
+    bool is_postponed;          /* `bytes` is empty, because the row is read when it is changed */
 };
 struct matches {
     struct match *first, **end;
@@ -36,11 +36,23 @@ struct matches {
     size_t bytes; /* total size of the rows that are held */
 };
 
-/* Returns true if further matches are read only when they are deleted. If the commit needs all values, they are held
- * from the start, so that a statement that is too large fails before it has copied them. */
+/* Returns true if further matches are read only when they are changed. If the commit may need all old rows, they are
+ * held from the start, so that a statement that is too large fails before it has copied them. */
 static bool postpones_rows(const struct kl__dml *d, const struct matches *m) {
-    return d->cmd->bound->plan->kind == KL_PLAN_DELETE && m->bytes > kl__whole_rows_bytes(d) / 4 &&
-           kl__tombstone_may_drop_values(d);
+    if (m->bytes <= kl__whole_rows_bytes(d) / 4) {
+        return false;
+    }
+    if (d->cmd->bound->plan->kind == KL_PLAN_UPDATE) {
+        return kl__may_omit_old_rows(d);
+    }
+    if (kl__tombstone_may_drop_values(d)) {
+        return true;
+    }
+    if (!kl__may_omit_old_rows(d)) {
+        return false;
+    }
+    kl_publisher_load(d->writer->publisher, d->writer->cat, d->table);
+    return !kl_publisher_wants_deleted_values(d->writer->publisher, d->table->id);
 }
 
 /* Copies the row of a match from the store to the scratch arena. */
@@ -55,6 +67,16 @@ static enum kl_rc load_match(struct kl__dml *d, struct match *x) {
     KL_TRY(rc);
     x->bytes = kl_arena_dup(&d->writer->scratch, bytes);
     return x->bytes.ptr != NULL ? KL_OK : kl_fail_memory(d->err);
+}
+
+/* Sets *ret to a copy of the match that has its row. */
+static enum kl_rc complete_match(struct kl__dml *d, const struct match *x, struct match *ret) {
+    *ret = (struct match){.seq = x->seq, .bytes = x->bytes, .input = x->input};
+    if (!x->is_postponed) {
+        return KL_OK;
+    }
+    KL_TRY(kl_deadline_check(&d->cmd->ctx->until, d->err)); /* the rows may be large */
+    return load_match(d, ret);
 }
 
 /* Appends a row to the matches, copying its bytes to the scratch arena unless it is postponed. */
@@ -257,12 +279,14 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
     KL_TRY(rc);
 
     for (struct match **link = &m->first; *link != NULL; link = &(*link)->next) {
-        if (postpones_rows(d, m)) {
+        (*link)->is_postponed = postpones_rows(d, m);
+        if (!(*link)->is_postponed) {
+            KL_TRY(load_match(d, *link));
+            m->bytes += (*link)->bytes.len;
+        } else if (p->kind == KL_PLAN_DELETE) { /* an UPDATE keeps its order, on which unique checks depend */
             postpone_rest(link);
             break;
         }
-        KL_TRY(load_match(d, *link));
-        m->bytes += (*link)->bytes.len;
     }
     return KL_OK;
 }
@@ -504,12 +528,9 @@ static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, str
 
 /* Fires the triggers for a stored row, deletes it and returns it. They see the deletions of the earlier rows. */
 static enum kl_rc delete_with_triggers(struct kl__dml *d, const struct match *x, struct kl_val *row) {
-    struct match loaded = {.seq = x->seq, .bytes = x->bytes, .input = x->input};
+    struct match loaded;
     struct matches one = {.first = &loaded, .n = 1};
-    if (x->is_postponed) {
-        KL_TRY(kl_deadline_check(&d->cmd->ctx->until, d->err)); /* the rows may be large */
-        KL_TRY(load_match(d, &loaded));
-    }
+    KL_TRY(complete_match(d, x, &loaded));
     KL_TRY(fire_before_delete(d, &one, row));
     if (one.n == 0) {
         return KL_OK;
@@ -581,7 +602,9 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
         struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(kl__dml_check_stop(d, i++));
         if (plan->kind == KL_PLAN_UPDATE) {
-            KL_TRY(update_one(d, x, row, vals));
+            struct match loaded;
+            KL_TRY(complete_match(d, x, &loaded));
+            KL_TRY(update_one(d, &loaded, row, vals));
         } else if (in_stream) {
             KL_TRY(delete_one(d, x, row));
         } else {

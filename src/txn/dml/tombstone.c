@@ -4,8 +4,10 @@
 #include "catalog/account_table.h"
 #include "kv/dropped.h"
 #include "storage/history/history.h"
+#include "storage/history/versions.h"
 #include "storage/quota/quota.h"
 #include "topic_log/topic_log.h"
+#include "txn/internal.h"
 #include "types/dropped_value.h"
 
 #define WHOLE_ROWS_BYTES ((size_t)16 << 20)
@@ -77,6 +79,33 @@ bool kl__tombstone_may_drop_values(const struct kl__dml *d) {
     }
     kl_publisher_load(w->publisher, w->cat, d->table);
     return !kl__keeps_history(d->table, session) && !kl_publisher_wants_deleted_values(w->publisher, d->table->id);
+}
+
+bool kl__may_omit_old_rows(const struct kl__dml *d) {
+    /* The limit of an agent's change counts the old rows, and an erasure has no history. */
+    return d->writer->kind == KL__PRIVATE && kl_table_is_stored(d->table) && !kl_table_has_accounts(d->table) &&
+           d->cmd->ctx->session->agent == NULL && d->cmd->ctx->erasure == NULL;
+}
+
+/* Returns true if the change counts as part of a large one. An undo that returns deleted rows does, so that it fits
+ * wherever the deletion did. */
+static bool is_large_change(const struct kl__dml *d, const struct kl_change *c) {
+    const size_t bytes = d->is_undo && c->op == KL_CHANGE_INSERT ? c->new_row.len : c->old_row.len;
+    struct kl_row_head head;
+    return bytes > KL_TOMBSTONE_VALUE_BYTES &&                /* a short row is not worth another read */
+           d->writer->drain.used > kl__whole_rows_bytes(d) && /* small commits reach live queries directly */
+           c->prev_seq < KL_PROVISIONAL_SEQ &&                /* the transaction's own versions are not stored */
+           kl__may_omit_old_rows(d) && !kl_publisher_reads_values(d->writer->publisher, c) &&
+           kl_row_head(c->new_row, c->seq, &head) == KL_OK && !head.moved; /* observers merge the halves of a move */
+}
+
+enum kl_rc kl__omit_old_row(struct kl__dml *d, struct kl_change *c) {
+    if (!is_large_change(d, c)) {
+        return KL_OK;
+    }
+    c->old_row = KL_SLICE_NONE;
+    struct kl__workspace *ws = KL_CONTAINER_OF(d->writer, struct kl__workspace, writer);
+    return kl__charge_large_change(&ws->shared_charge, c->new_row.len, d->err);
 }
 
 enum kl_rc kl__tombstone_drop_values(struct kl__dml *d, const struct kl_val *row, int64_t seq, struct kl_slice *ret) {

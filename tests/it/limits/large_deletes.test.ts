@@ -92,13 +92,11 @@ test('a cascade, USING and TRUNCATE can be rolled back and committed', async () 
   await assertShortened('app.turns');
 });
 
-test('a source or a history that is added before the commit never receives a row without its values', async () => {
+test('a source that is added before the commit never receives a row without its values', async () => {
   const addSource = 'ALTER TOPIC app.removed ADD SOURCE app.notes ON DELETE';
   await create('app.notes');
   const migration = `BEGIN; EXECUTE AS USER 'ann' (DELETE FROM app.notes WHERE TRUE); ${addSource}; COMMIT`;
   await root.fail(migration, undefined, /after a large DELETE/);
-  const addHistory = `ALTER TABLE app.notes SET (HISTORY = '1 day'); EXECUTE AS USER 'ann' (INSERT INTO app.notes (id) VALUES (${ROWS}))`;
-  await root.fail(migration.replace(addSource, addHistory), undefined, /history .* after a large DELETE/);
 
   const open = await OpenTransaction.begin(ann);
   await open.all('DELETE FROM app.notes WHERE id IN (SELECT id FROM app.notes)');

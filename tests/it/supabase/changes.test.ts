@@ -154,6 +154,15 @@ test('a deletion of many large rows tests the policies on their whole values', a
   await becomes(() => events, shown);
 });
 
+test('an update of many large rows tests the policies on their old versions', async () => {
+  await define('revealed', 'n INT, body TEXT', 'n % 2 = 0');
+  await root.ok('INSERT INTO revealed SELECT g, g, repeat(md5(g::TEXT), 16384) FROM generate_series(1, 40) g');
+  const { events } = await watch(ada, 'revealed', { select: ['id', 'n'] });
+  await root.ok("UPDATE revealed SET n = 0, body = '' WHERE TRUE");
+  const expected = Array.from({ length: 40 }, (_, i) => (i % 2 === 1 ? i + 1 : undefined));
+  await becomes(() => events.map(([, , old]) => (old as { n?: number }).n), expected);
+});
+
 test('a row for which a policy raises an error is hidden, whether or not it matches the filter', async () => {
   await root.all(`CREATE FUNCTION must_be_open(body TEXT) RETURNS BOOLEAN LANGUAGE plpgsql STABLE AS
     $$ BEGIN IF body <> '1' THEN RAISE EXCEPTION 'denied'; END IF; RETURN true; END $$`);
