@@ -1,8 +1,7 @@
-/* Writes, verifies and reads the files of a backup. Each file is read back from disk after it is written.
+/* Writes and verifies the files of a backup. Each file is read back from disk after it is written.
  *
  * Each record in a file is a little-endian u32 length followed by that many bytes. */
 #include "admin/backup/directory_internal.h"
-#include "crypto/object.h"
 #include "os/os.h"
 #include "os/writeback.h"
 
@@ -16,10 +15,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include <xxhash.h>
-
-#define BUFFER_BYTES ((size_t)256 << 10)
-#define RANGE_BYTES ((size_t)8 << 20) /* size of a request for a file that is streamed */
-#define LENGTH_BYTES 4
 
 static void name_of(uint32_t number, char ret[KL_BACKUP__NAME_BYTES]) {
     snprintf(ret, KL_BACKUP__NAME_BYTES, "%06u", number);
@@ -50,8 +45,7 @@ int kl_backup__open_regular(int dir_fd, const char *name) {
     return fd;
 }
 
-/* Starts a SHA-256 if the backup is encrypted. Returns NULL otherwise. */
-static EVP_MD_CTX *sha_new(const struct kl_backup *b) {
+EVP_MD_CTX *kl_backup__sha_new(const struct kl_backup *b) {
     if (!b->is_encrypted) {
         return NULL;
     }
@@ -64,14 +58,14 @@ static EVP_MD_CTX *sha_new(const struct kl_backup *b) {
 /* Reads a file to its end, and sets the size and the hashes in *ret. */
 static enum kl_rc hash_file(
     const struct kl_backup *b, int fd, const _Atomic bool *stop, struct kl_backup__entry *ret, struct kl_err *err) {
-    EVP_MD_CTX *sha = sha_new(b);
-    char *buffer = kl_xmalloc(BUFFER_BYTES);
+    EVP_MD_CTX *sha = kl_backup__sha_new(b);
+    char *buffer = kl_xmalloc(KL_BACKUP__BUFFER_BYTES);
     XXH3_state_t *state = XXH3_createState();
     uint64_t bytes = 0;
     bool stopped = false;
     ssize_t n;
     XXH3_64bits_reset(state);
-    while (!stopped && ((n = read(fd, buffer, BUFFER_BYTES)) > 0 || (n < 0 && errno == EINTR))) {
+    while (!stopped && ((n = read(fd, buffer, KL_BACKUP__BUFFER_BYTES)) > 0 || (n < 0 && errno == EINTR))) {
         stopped = stop != NULL && *stop;
         XXH3_64bits_update(state, buffer, n > 0 ? (size_t)n : 0);
         bytes += n > 0 ? (uint64_t)n : 0;
@@ -128,8 +122,7 @@ enum kl_rc kl_backup_open_file(const struct kl_backup *b, uint32_t number, int *
     return KL_OK;
 }
 
-/* Checks that a file number is in the manifest. The numbers come from the backup's records, which are untrusted. */
-static enum kl_rc check_number(const struct kl_backup *b, uint32_t number, struct kl_err *err) {
+enum kl_rc kl_backup__check_number(const struct kl_backup *b, uint32_t number, struct kl_err *err) {
     if (number == 0 || number > b->n_files) {
         return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: its manifest has no file %u", b->path, number);
     }
@@ -138,7 +131,7 @@ static enum kl_rc check_number(const struct kl_backup *b, uint32_t number, struc
 
 enum kl_rc kl_backup_verify(struct kl_backup *b, uint32_t number, const _Atomic bool *stop, struct kl_err *err) {
     int fd;
-    KL_TRY(check_number(b, number, err));
+    KL_TRY(kl_backup__check_number(b, number, err));
     KL_TRY(kl_backup_open_file(b, number, &fd, err));
     enum kl_rc rc = compare_checksum(b, number, fd, &b->files[number - 1], stop, err);
     close(fd);
@@ -233,7 +226,7 @@ struct kl_backup_out {
     struct kl_crypto_key key;
     struct kl_buf plain, block; /* the plaintext of the next block, and space for encrypting it */
     size_t n;
-    char buffer[BUFFER_BYTES];
+    char buffer[KL_BACKUP__BUFFER_BYTES];
 };
 
 enum kl_rc kl_backup_out_new(
@@ -324,7 +317,7 @@ enum kl_rc kl_backup_put(struct kl_backup_out *o, struct kl_slice record, struct
     if (record.len > KL_BACKUP_RECORD_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "backup record exceeds the limit of %u MiB", KL_BACKUP_RECORD_MAX >> 20);
     }
-    KL_TRY(append_plaintext(o, kl_slice((const char *)&len, LENGTH_BYTES), err));
+    KL_TRY(append_plaintext(o, kl_slice((const char *)&len, KL_BACKUP__LENGTH_BYTES), err));
     return append_plaintext(o, record, err);
 }
 
@@ -395,166 +388,4 @@ enum kl_rc kl_backup_unlock(struct kl_backup *b, struct kl__backup_keys *keys, s
     b->keys = keys;
     b->info = (struct kl_backup_info){0};
     return kl_backup__manifest_decode(b, kl_buf_view(&text), err);
-}
-
-/* ---- reading ---- */
-
-struct kl_backup_in {
-    struct kl_backup *backup;
-    uint32_t number;
-    int fd;              /* -1 if the file is streamed */
-    struct kl_buf range; /* the last range of a streamed file, of which `range_at` bytes have been read */
-    size_t range_at;
-    uint64_t left; /* number of bytes still to be read, according to the manifest */
-    XXH3_state_t *state;
-    struct kl_buf buffer; /* read buffer; the bytes from `at` on have not been returned yet */
-    size_t at;
-    EVP_MD_CTX *sha; /* NULL unless the backup is encrypted */
-    struct kl_buf block;
-};
-
-enum kl_rc kl_backup_in_new(struct kl_backup *b, uint32_t number, struct kl_backup_in **ret, struct kl_err *err) {
-    int fd = -1;
-    KL_TRY(check_number(b, number, err));
-    KL_TRY(b->stream.read == NULL ? kl_backup_open_file(b, number, &fd, err) : KL_OK);
-    struct kl_backup_in *in = kl_xcalloc(1, sizeof(*in));
-    in->backup = b;
-    in->number = number;
-    in->fd = fd;
-    in->left = b->files[number - 1].bytes;
-    in->state = XXH3_createState();
-    XXH3_64bits_reset(in->state);
-    kl_buf_init(&in->buffer, KL_BACKUP_RECORD_MAX + 2 * KL__BLOCK_BYTES);
-    KL_ASSERT(!b->is_encrypted || b->keys != NULL);
-    in->sha = sha_new(b);
-    *ret = in;
-    return KL_OK;
-}
-
-static enum kl_rc fail_corrupt(const struct kl_backup_in *in, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: file %s/%06u has changed since it was written",
-        in->backup->path, KL_BACKUP__DATA, in->number);
-}
-
-/* Reads up to `n` bytes, and advances in->left. *ret is 0 if the file ends early. */
-static enum kl_rc read_some(struct kl_backup_in *in, char *out, size_t n, size_t *ret, struct kl_err *err) {
-    const struct kl_backup *b = in->backup;
-    if (in->fd >= 0) {
-        ssize_t got = TEMP_FAILURE_RETRY(read(in->fd, out, n));
-        *ret = got > 0 ? (size_t)got : 0;
-        in->left -= *ret;
-        return got >= 0 ? KL_OK : kl_backup__io_error("read", b->path, errno, err);
-    }
-
-    if (in->range_at == in->range.len) {
-        uint64_t offset = b->files[in->number - 1].bytes - in->left;
-        kl_buf_clear(&in->range);
-        in->range_at = 0;
-        KL_TRY(b->stream.read(&b->stream, in->number, offset, KL_MIN(in->left, RANGE_BYTES), &in->range, err));
-    }
-    *ret = KL_MIN(n, in->range.len - in->range_at);
-    if (*ret > 0) {
-        memcpy(out, in->range.data + in->range_at, *ret);
-    }
-    in->range_at += *ret;
-    in->left -= *ret;
-    return KL_OK;
-}
-
-/* Appends the next `n` bytes of the file, and adds them to the hashes. */
-static enum kl_rc read_bytes(struct kl_backup_in *in, size_t n, struct kl_buf *out, struct kl_err *err) {
-    if (n > in->left) {
-        return fail_corrupt(in, err);
-    }
-    KL_TRY_ALLOC(kl_buf_reserve(out, n), err);
-    for (size_t end = out->len + n; out->len < end;) {
-        size_t got;
-        KL_TRY(read_some(in, out->data + out->len, end - out->len, &got, err));
-        if (got == 0) {
-            return fail_corrupt(in, err);
-        }
-        XXH3_64bits_update(in->state, out->data + out->len, got);
-        if (in->sha != NULL) {
-            EVP_DigestUpdate(in->sha, out->data + out->len, got);
-        }
-        out->len += got;
-    }
-    return KL_OK;
-}
-
-static enum kl_rc read_block(struct kl_backup_in *in, struct kl_err *err) {
-    uint32_t len;
-    kl_buf_clear(&in->block);
-    KL_TRY(read_bytes(in, LENGTH_BYTES, &in->block, err));
-    memcpy(&len, in->block.data, LENGTH_BYTES);
-    if (len > kl_crypto_object_size(KL__BLOCK_BYTES)) {
-        return fail_corrupt(in, err);
-    }
-    kl_buf_clear(&in->block);
-    KL_TRY(read_bytes(in, len, &in->block, err));
-    enum kl_rc rc = kl__block_decrypt(in->backup->keys, kl_buf_view(&in->block), &in->buffer, err);
-    return rc == KL_E_CORRUPT ? fail_corrupt(in, err) : rc;
-}
-
-/* Reads until the buffer has `n` unconsumed bytes, or until the end of the file. */
-static enum kl_rc fill_buffer(struct kl_backup_in *in, size_t n, struct kl_err *err) {
-    struct kl_buf *b = &in->buffer;
-    if (b->len - in->at >= n) {
-        return KL_OK;
-    }
-    if (in->at > 0) {
-        memmove(b->data, b->data + in->at, b->len - in->at);
-    }
-    b->len -= in->at;
-    in->at = 0;
-    while (b->len < n && in->left > 0) {
-        if (in->backup->is_encrypted) {
-            KL_TRY(read_block(in, err));
-        } else {
-            KL_TRY(read_bytes(in, KL_MIN((uint64_t)BUFFER_BYTES, in->left), b, err));
-        }
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl_backup_next(struct kl_backup_in *in, struct kl_slice *ret, struct kl_err *err) {
-    uint32_t len;
-    KL_TRY(fill_buffer(in, LENGTH_BYTES, err));
-    if (in->buffer.len == in->at) {
-        const struct kl_backup__entry *want = &in->backup->files[in->number - 1];
-        uint8_t sha[KL__SHA_BYTES] = {0};
-        if (in->sha != NULL) {
-            EVP_DigestFinal_ex(in->sha, sha, NULL);
-        }
-        bool matches = XXH3_64bits_digest(in->state) == want->checksum && memcmp(sha, want->sha256, sizeof(sha)) == 0;
-        return matches ? KL_E_END : fail_corrupt(in, err);
-    }
-    if (in->buffer.len - in->at < LENGTH_BYTES) {
-        return fail_corrupt(in, err);
-    }
-    memcpy(&len, in->buffer.data + in->at, LENGTH_BYTES);
-    if (len > KL_BACKUP_RECORD_MAX) {
-        return fail_corrupt(in, err);
-    }
-    KL_TRY(fill_buffer(in, LENGTH_BYTES + (size_t)len, err));
-    if (in->buffer.len - in->at < LENGTH_BYTES + (size_t)len) {
-        return fail_corrupt(in, err);
-    }
-    *ret = kl_slice(in->buffer.data + in->at + LENGTH_BYTES, len);
-    in->at += LENGTH_BYTES + (size_t)len;
-    return KL_OK;
-}
-
-void kl_backup_in_free(struct kl_backup_in *in) {
-    if (in != NULL) {
-        if (in->fd >= 0) {
-            close(in->fd);
-        }
-        XXH3_freeState(in->state);
-        kl_buf_deinit(&in->range);
-        kl_buf_deinit(&in->buffer);
-        kl_buf_deinit(&in->block);
-        EVP_MD_CTX_free(in->sha);
-        free(in);
-    }
 }

@@ -11,6 +11,8 @@
 #define KL_BACKUP__LOG "log"       /* subdirectory of KL_BACKUP__DATA that contains the log; see log_dir.h */
 #define KL_BACKUP__GROUPS "groups" /* subdirectory of KL_BACKUP__DATA that contains the parts; see parts.h */
 #define KL_BACKUP__NAME_BYTES 16
+#define KL_BACKUP__LENGTH_BYTES 4 /* size of the length before a record or block */
+#define KL_BACKUP__BUFFER_BYTES ((size_t)256 << 10)
 #define KL_BACKUP__MANIFEST_MAX ((size_t)1 << 30)
 
 struct kl_backup__entry {
@@ -75,6 +77,10 @@ enum kl_rc kl_backup__check_empty(int dir_fd, const char *path, struct kl_err *e
 /* Opens a regular file for reading. Returns -1 and sets errno if it is missing or has another type, because reading a
  * pipe could block forever. */
 int kl_backup__open_regular(int dir_fd, const char *name);
+/* Starts a SHA-256 if the backup is encrypted, and returns NULL otherwise. The caller frees it with EVP_MD_CTX_free. */
+struct evp_md_ctx_st *kl_backup__sha_new(const struct kl_backup *b);
+/* Checks that a file number is in the manifest. The numbers come from the backup's records, which are untrusted. */
+enum kl_rc kl_backup__check_number(const struct kl_backup *b, uint32_t number, struct kl_err *err);
 /* Syncs a file or directory to disk. `path` is used only in the error message. */
 enum kl_rc kl_backup__sync(int fd, const char *path, struct kl_err *err);
 /* Writes the last file of an encrypted backup. */
