@@ -1,6 +1,7 @@
 /* Writes the modules' records that have a backup rule to the user records file of a backup. The records are copied
  * unchanged from the snapshot. backup.h describes the format. Runs on the job's thread. */
 #include "admin/backup/encrypt.h"
+#include "admin/backup/pass.h"
 #include "storage/history/format.h"
 #include "storage/writer/module.h"
 
@@ -117,44 +118,48 @@ static enum kl_rc dump_record(
     return put_value(d, scope->user, kl_iter_value(it), err);
 }
 
-/* Writes a scope's records of the kind d->id, if the backup includes that scope. */
-static enum kl_rc dump_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct dump *d = ctx;
-    struct kl_key prefix;
-    enum kl_rc rc = KL_OK;
-    if (scope->shard != KL_SHARD_META && !kl__backup_has_user(d->run, scope->user)) {
-        return KL_OK;
-    }
+/* Writes a scope's records of one kind. */
+static enum kl_rc dump_scope(struct kl__backup_pass *pass, struct kl_err *err) {
+    struct dump *d = pass->ctx;
+    d->id = pass->id;
     d->has_scope = d->has_last_change = false;
-    kl_key_partition(&prefix, scope, d->id);
-    const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = d->run->snap};
-    struct kl_iter *it = kl_iter_new(d->run->engine->options.store, &o);
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        rc = dump_record(d, scope, it, kl_slice_from(kl_iter_key(it), prefix.len), err);
-    }
-    return kl_iter_end(it, rc, err);
-}
-
-static enum kl_rc dump_scopes(struct dump *d, uint32_t id, struct kl_err *err) {
-    d->id = id;
-    return kl__each_partition_at(
-        d->run->engine, &(struct kl__keys_at){KL_CF_DEAD, id, d->run->snap}, dump_scope, d, err);
-}
-
-static enum kl_rc dump_all(struct dump *d, bool with_activity, struct kl_err *err) {
-    /* The start time of each table's history is stored in the shared scope of the metadata shard. */
-    const struct kl_scope times = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")};
-    d->id = KL_HISTORY_ID;
-    if (!d->run->is_part) {
-        KL_TRY(dump_scope(d, &times, err));
-    }
-
-    for (struct kl__kind_iter it = {0}; kl__kind_next(d->run->engine, &it);) {
-        if (it.kind->backup == KL__WITH_TABLES || (it.kind->backup == KL__WITH_USERS && with_activity)) {
-            KL_TRY(dump_scopes(d, it.kind->id, err));
-        }
+    for (struct kl_slice rest; kl__backup_pass_key(pass, &rest); kl_iter_next(pass->it)) {
+        KL_TRY(dump_record(d, &pass->scope, pass->it, rest, err));
     }
     return KL_OK;
+}
+
+/* Writes the start time of each table's history, which is stored in the shared scope of the metadata shard. */
+static enum kl_rc dump_times(struct dump *d, struct kl_err *err) {
+    struct kl__backup_pass times = {.ctx = d, .scope = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")}, .id = KL_HISTORY_ID};
+    kl_key_partition(&times.prefix, &times.scope, times.id);
+    const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(&times.prefix), .snap = d->run->snap};
+    times.it = kl_iter_new(d->run->engine->options.store, &o);
+    kl_iter_seek_first(times.it);
+    return kl_iter_end(times.it, dump_scope(&times, err), err);
+}
+
+/* Writes the start times, and then the records of all included kinds in one pass. */
+static enum kl_rc dump_all(struct dump *d, bool with_activity, struct kl_err *err) {
+    KL_TRY(d->run->is_part ? KL_OK : dump_times(d, err));
+
+    kl_autofree uint32_t *ids = NULL;
+    size_t n_ids = 0, cap_ids = 0;
+    for (struct kl__kind_iter it = {0}; kl__kind_next(d->run->engine, &it);) {
+        if (it.kind->backup == KL__WITH_TABLES || (it.kind->backup == KL__WITH_USERS && with_activity)) {
+            KL_GROW(ids, cap_ids, n_ids + 1);
+            ids[n_ids++] = it.kind->id;
+        }
+    }
+    struct kl__backup_pass pass = {.run = d->run,
+        .cf = KL_CF_DEAD,
+        .ids = ids,
+        .n_ids = n_ids,
+        .first_shard = KL_SHARD_SHARED,
+        .last_shard = (uint16_t)(d->run->engine->n_shards - 1),
+        .visit = dump_scope,
+        .ctx = d};
+    return n_ids > 0 ? kl__backup_pass_run(&pass, err) : KL_OK;
 }
 
 enum kl_rc kl__backup_user_records(struct kl__backup_run *run, const struct kl_map *tables, bool with_activity,

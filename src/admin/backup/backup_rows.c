@@ -1,5 +1,7 @@
 /* Writes the rows of a table at a snapshot to a file of a backup. backup.h describes the format. */
 #include "admin/backup/encrypt.h"
+#include "admin/backup/pass.h"
+#include "kv/advance.h"
 #include "os/pacing.h"
 #include "storage/files/replicas.h"
 #include "storage/scan/tiers.h"
@@ -16,9 +18,8 @@ struct dump {
     struct kl_backup_out *out; /* writer of the file; NULL until the first record is written */
     uint32_t file;
     enum kl__backup_kind kind; /* kind of the entries that are being written */
-    enum kl_cf cf;
-    uint32_t id; /* id of the table or index that is being written */
-    uint8_t index;
+    uint8_t index;             /* position of the current index among those in the backup */
+    struct kl_iter *segments;  /* follows the pass over the hot rows; NULL if the table has no segments */
     uint64_t n;
     struct kl_buf record;
     struct kl_arena arena; /* memory for the current segment record or file record */
@@ -171,83 +172,102 @@ static enum kl_rc put_entry(struct dump *d, struct kl_slice rest, struct kl_slic
 
 /* ---- partitions ---- */
 
-/* Positions the iterator at the first entry to write. Skips hot rows at or below the partition's last archived _seq,
- * because they are copies of archived rows. */
-static enum kl_rc seek_start(struct dump *d, const struct kl_scope *scope, struct kl_iter *it, struct kl_err *err) {
-    struct kl__partition p = {.engine = d->run->engine, .table = d->table, .scope = *scope, .snap = d->run->snap};
-    struct kl_key from;
-    int64_t watermark;
-    if (d->kind != KL__BACKUP_ROW) {
-        kl_iter_seek_first(it);
-        return KL_OK;
+/* Skips the hot rows at or below the partition's last archived _seq, because they are copies of archived rows. */
+static enum kl_rc skip_archived(const struct dump *d, struct kl__backup_pass *pass, struct kl_err *err) {
+    const struct kl_slice prefix = kl_key_view(&pass->prefix);
+    int64_t watermark = 0;
+    kl_iter_advance(d->segments, prefix);
+    for (; kl_iter_valid(d->segments) && kl_slice_starts_with(kl_iter_key(d->segments), prefix);
+         kl_iter_next(d->segments)) {
+        watermark = kl_key_row_seq(kl_iter_key(d->segments));
     }
-    KL_TRY(kl__watermark(&p, &watermark, err));
-    kl_key_row(&from, scope, d->id, watermark + 1);
-    kl_iter_seek(it, kl_key_view(&from));
+    KL_TRY(kl_iter_status(d->segments, err));
+
+    struct kl_key from;
+    kl_key_row(&from, &pass->scope, pass->id, watermark + 1);
+    kl_iter_advance(pass->it, kl_key_view(&from));
     return KL_OK;
 }
 
-/* Writes a partition record and the partition's entries of the kind d->kind, if the backup includes the user. */
-static enum kl_rc dump_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct dump *d = ctx;
-    struct kl_key part;
-    bool is_omitted = true;
-    if (kl__backup_has_user(d->run, scope->user)) {
-        KL_TRY(kl__backup_omits(d->run, scope->user, &is_omitted, err));
+/* Returns the position of an index among those that kl_table_encode writes. */
+static uint8_t index_position(const struct kl_table *t, uint32_t id) {
+    uint8_t position = 0;
+    for (const struct kl_index *index = t->indexes; index->id != id; index++) {
+        position += index->state != KL_INDEX_BUILDING;
     }
+    return position;
+}
+
+/* Writes a partition record and the partition's entries, unless the user is erased. */
+static enum kl_rc dump_partition(struct kl__backup_pass *pass, struct kl_err *err) {
+    struct dump *d = pass->ctx;
+    bool is_omitted;
+    KL_TRY(kl__backup_omits(d->run, pass->scope.user, &is_omitted, err));
     if (is_omitted) {
         return KL_OK;
     }
-    d->user = scope->user;
+    if (pass->cf == KL_CF_IDX) {
+        d->kind = pass->id == d->table->id ? KL__BACKUP_FILE : KL__BACKUP_INDEX;
+        d->index = d->kind == KL__BACKUP_INDEX ? index_position(d->table, pass->id) : 0;
+    }
+    d->user = pass->scope.user;
     if (d->out == NULL) {
         KL_TRY(kl_backup_out_new(d->run->backup, &d->out, &d->file, err));
     }
     kl_buf_u8(&d->record, KL__BACKUP_PARTITION);
-    kl_buf_slice(&d->record, scope->user);
+    kl_buf_slice(&d->record, d->user);
     KL_TRY(put_record(d, err));
-    kl_key_partition(&part, scope, d->id);
-    struct kl_iter_options o = {.cf = d->cf, .prefix = kl_key_view(&part), .snap = d->run->snap, .reads_once = true};
-    struct kl_iter *it = kl_iter_new(d->run->engine->options.store, &o);
-    enum kl_rc rc = seek_start(d, scope, it, err);
-    for (; rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+
+    if (d->kind == KL__BACKUP_ROW && d->segments != NULL) {
+        KL_TRY(skip_archived(d, pass, err));
+    }
+    for (struct kl_slice rest; kl__backup_pass_key(pass, &rest); kl_iter_next(pass->it)) {
         kl_pace_row();
         if (d->n++ % CHECK_EVERY == 0 && *d->run->stop) {
-            rc = kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
-            break;
+            return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
         }
-        rc = put_entry(d, kl_slice_from(kl_iter_key(it), part.len), kl_iter_value(it), err);
-    }
-    return kl_iter_end(it, rc, err);
-}
-
-static enum kl_rc dump_kind(struct dump *d, enum kl__backup_kind kind, enum kl_cf cf, struct kl_err *err) {
-    const struct kl__keys_at at = {cf, d->id, d->run->snap};
-    d->kind = kind;
-    d->cf = cf;
-    return kl__each_partition_at(d->run->engine, &at, dump_partition, d, err);
-}
-
-/* Writes the table's segments, dead-row markers, hot rows, primary keys, files and the indexes of kl_table_encode. */
-static enum kl_rc dump_all(struct dump *d, struct kl_err *err) {
-    if (kl__may_have_segments(d->run->engine, d->id)) {
-        KL_TRY(dump_kind(d, KL__BACKUP_SEGMENT, KL_CF_SEG, err));
-        KL_TRY(dump_kind(d, KL__BACKUP_DEAD, KL_CF_DEAD, err));
-    }
-    KL_TRY(dump_kind(d, KL__BACKUP_ROW, KL_CF_ROW, err));
-    KL_TRY(dump_kind(d, KL__BACKUP_KEY, KL_CF_PK, err));
-    KL_TRY(dump_kind(d, KL__BACKUP_FILE, KL_CF_IDX, err));
-    for (size_t i = 0; i < d->table->n_indexes; i++) {
-        if (d->table->indexes[i].state != KL_INDEX_BUILDING) {
-            d->id = d->table->indexes[i].id;
-            KL_TRY(dump_kind(d, KL__BACKUP_INDEX, KL_CF_IDX, err));
-            d->index++;
-        }
+        KL_TRY(put_entry(d, rest, kl_iter_value(pass->it), err));
     }
     return KL_OK;
 }
 
+/* Writes the table's entries in one column family. Those of KL_CF_IDX include the indexes of kl_table_encode. */
+static enum kl_rc dump_kind(struct dump *d, enum kl__backup_kind kind, enum kl_cf cf, struct kl_err *err) {
+    const struct kl_table *t = d->table;
+    kl_autofree uint32_t *ids = kl_xcalloc(1 + t->n_indexes, sizeof(*ids));
+    const bool is_shared = t->type != KL_TABLE_USER;
+    struct kl__backup_pass pass = {.run = d->run,
+        .cf = cf,
+        .ids = ids,
+        .first_shard = is_shared ? KL_SHARD_SHARED : KL_SHARD_USER0,
+        .last_shard = is_shared ? KL_SHARD_SHARED : (uint16_t)(d->run->engine->n_shards - 1),
+        .visit = dump_partition,
+        .ctx = d};
+    ids[pass.n_ids++] = t->id;
+    for (size_t i = 0; cf == KL_CF_IDX && i < t->n_indexes; i++) {
+        if (t->indexes[i].state != KL_INDEX_BUILDING) {
+            ids[pass.n_ids++] = t->indexes[i].id;
+        }
+    }
+    d->kind = kind;
+    return kl__backup_pass_run(&pass, err);
+}
+
+/* Writes the table's segments, dead-row markers, hot rows, primary keys, files and indexes. */
+static enum kl_rc dump_all(struct dump *d, struct kl_err *err) {
+    if (kl__may_have_segments(d->run->engine, d->table->id)) {
+        KL_TRY(dump_kind(d, KL__BACKUP_SEGMENT, KL_CF_SEG, err));
+        KL_TRY(dump_kind(d, KL__BACKUP_DEAD, KL_CF_DEAD, err));
+        d->segments = kl_iter_new(
+            d->run->engine->options.store, &(struct kl_iter_options){.cf = KL_CF_SEG, .snap = d->run->snap});
+    }
+    KL_TRY(dump_kind(d, KL__BACKUP_ROW, KL_CF_ROW, err));
+    KL_TRY(dump_kind(d, KL__BACKUP_KEY, KL_CF_PK, err));
+    return dump_kind(d, KL__BACKUP_FILE, KL_CF_IDX, err);
+}
+
 enum kl_rc kl__backup_rows(struct kl__backup_run *run, struct kl_table *t, uint32_t *ret_file, struct kl_err *err) {
-    struct dump d = {.run = run, .table = t, .id = t->id};
+    struct dump d = {.run = run, .table = t};
     kl_buf_init(&d.record, KL_BACKUP_RECORD_MAX);
     kl_arena_init(&d.arena, SEGMENT_BYTES);
     enum kl_rc rc = dump_all(&d, err);
@@ -256,6 +276,7 @@ enum kl_rc kl__backup_rows(struct kl__backup_run *run, struct kl_table *t, uint3
     } else {
         kl_backup_out_abort(d.out);
     }
+    kl_iter_free(d.segments);
     kl_buf_deinit(&d.record);
     kl_arena_deinit(&d.arena);
     kl_map_deinit(&d.copied);
