@@ -18,8 +18,8 @@
  *          other tables of a change record, the guest key and the adopted databases in a manifest, the token keys of a
  *          guest, the mark of a stopped scheduled job, refusals in idempotency records and peer requests, segments with
  *          the PLAIN encoding, TRUNCATE triggers, NUMERIC columns with a modifier, the summary of a
- *          partition's unread messages, the revoked sessions and paused schedules in a backup, and the list of dropped
- *          values in a tombstone and in a segment */
+ *          partition's unread messages, the index, the revoked sessions and the paused schedules in a backup, and the
+ *          list of dropped values in a tombstone and in a segment */
 #include "base/format.h"
 
 #include <stdatomic.h>

@@ -13,6 +13,7 @@
 #include "admin/backup/bucket_reuse.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
+#include "admin/backup/index.h"
 #include "admin/backup/origin.h"
 #include "admin/backup/parts.h"
 #include "admin/backup/schedule.h"
@@ -50,12 +51,14 @@ struct job {
     uint32_t topics_file;  /* number of the topic records file; 0 if there is none */
     struct kl_map stored;  /* set of the ids of the tables whose rows have been written */
     struct kl_backup_out *out;
+    struct kl_backup_index_files index;
     struct kl_buf record;
     struct kl_arena arena;
     size_t tables;
     uint32_t n_part_files;
     uint64_t part_bytes;
-    uint32_t *ids; /* ids of the tables and topics, in the order of their definitions */
+    struct kl_map reserved; /* set of the reservations whose names have no active account in the backup */
+    uint32_t *ids;          /* ids of the tables and topics, in the order of their definitions */
 };
 
 static bool is_full_backup(const struct job *j) { return j->subject.ns.len == 0 && j->subject.users.len == 0; }
@@ -69,14 +72,18 @@ static bool is_table_wanted(const struct job *j, const struct kl_table *t) {
 
 /* ---- definitions ---- */
 
-static enum kl_rc put_user_record(struct job *j, struct kl_slice user, struct kl_err *err) {
+/* Writes j->record under the user's key, for an owner of index.h. */
+static enum kl_rc put_owned_record(struct job *j, struct kl_slice user, struct kl_slice owner, struct kl_err *err) {
+    KL_TRY(kl_backup_out_set_owner(j->out, owner, &(bool){false}, err));
     enum kl_rc rc = j->record.failed ? kl_fail(err, KL_E_TOO_LARGE, "a definition is too large for a backup")
                                      : kl__backup_put(&j->run, j->out, user, kl_buf_view(&j->record), err);
     kl_buf_clear(&j->record);
     return rc;
 }
 
-static enum kl_rc put_record(struct job *j, struct kl_err *err) { return put_user_record(j, KL_S(""), err); }
+static enum kl_rc put_record(struct job *j, struct kl_err *err) {
+    return put_owned_record(j, KL_S(""), KL_BACKUP_OWNER_ALL, err);
+}
 
 static void begin_record(struct job *j, enum kl__backup_kind kind, const char *name) {
     kl_buf_u8(&j->record, (uint8_t)kind);
@@ -89,7 +96,7 @@ static enum kl_rc put_meta_record(
     kl_buf_u8(&j->record, (uint8_t)kind);
     kl_buf_lstr(&j->record, kl_slice_from(kl_iter_key(it), 1));
     kl_buf_slice(&j->record, kl_iter_value(it));
-    return put_user_record(j, user, err);
+    return user.len > 0 ? put_owned_record(j, user, user, err) : put_record(j, err);
 }
 
 static bool uses_storage(const struct job *j, const char *id) {
@@ -162,15 +169,28 @@ static enum kl_rc write_topics(struct job *j, struct kl_backup_info *info, struc
     return KL_OK;
 }
 
+/* Removes an active account's name from j->reserved. */
+static enum kl_rc unreserve(struct job *j, struct kl_slice user, struct kl_slice record, struct kl_err *err) {
+    struct kl_user u;
+    KL_TRY(kl_user_decode(user, record, &u, err));
+    if (u.deleted_us == 0 && j->reserved.count > 0) {
+        const struct kl__reservation r = kl__reservation_of(user);
+        kl_map_del(&j->reserved, kl_slice(&r, sizeof(r)));
+    }
+    return KL_OK;
+}
+
 /* Writes the accounts. Fails if the pattern of BACKUP USER matches none. */
 static enum kl_rc write_users(struct job *j, struct kl_err *err) {
     bool any = false;
     struct kl_iter *it = kl_record_iter(j->run.engine->options.store, KL_META_USER, j->run.snap);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        if (kl__backup_has_user(&j->run, kl_slice_from(kl_iter_key(it), 1))) {
+        const struct kl_slice user = kl_slice_from(kl_iter_key(it), 1);
+        if (kl__backup_has_user(&j->run, user)) {
             any = true;
-            rc = put_meta_record(j, KL__BACKUP_USER, kl_slice_from(kl_iter_key(it), 1), it, err);
+            rc = put_meta_record(j, KL__BACKUP_USER, user, it, err);
+            rc = rc == KL_OK ? unreserve(j, user, kl_iter_value(it), err) : rc;
         }
     }
     KL_TRY(kl_iter_end(it, rc, err));
@@ -209,11 +229,38 @@ static enum kl_rc write_backfills(struct job *j, struct kl_err *err) {
     return kl_iter_end(it, rc, err);
 }
 
-static enum kl_rc write_reservation(void *ctx, const struct kl__reservation *r, struct kl_err *err) {
-    struct job *j = ctx;
+static enum kl_rc put_reservation(struct job *j, struct kl_slice key, struct kl_slice owner, struct kl_err *err) {
     kl_buf_u8(&j->record, KL__BACKUP_RESERVATION);
-    kl_buf_lstr(&j->record, kl_slice_from(kl_slice(r, sizeof(*r)), 1));
-    return put_record(j, err);
+    kl_buf_lstr(&j->record, kl_slice_from(key, 1));
+    return put_owned_record(j, KL_S(""), owner, err);
+}
+
+static enum kl_rc add_reserved(void *ctx, const struct kl__reservation *r, struct kl_err *err) {
+    struct job *j = ctx;
+    kl_map_put(&j->reserved, kl_slice(r, sizeof(*r)), j);
+    return KL_OK;
+}
+
+/* Writes the reservation of an active account. It applies only if that account cannot be decrypted, so a restore that
+ * reads only some accounts must not read it. */
+static enum kl_rc write_if_active(void *ctx, const struct kl__reservation *r, struct kl_err *err) {
+    struct job *j = ctx;
+    const struct kl_slice key = kl_slice(r, sizeof(*r));
+    return kl_map_get(&j->reserved, key) == NULL ? put_reservation(j, key, KL_BACKUP_OWNER_NONE, err) : KL_OK;
+}
+
+/* Writes the reserved names. Call after write_users. */
+static enum kl_rc write_reservations(struct job *j, struct kl_err *err) {
+    const struct kl_map_entry *x;
+    for (size_t it = 0; (x = kl_map_next(&j->reserved, &it)) != NULL;) {
+        KL_TRY(put_reservation(j, kl_slice(x->key, x->key_len), KL_BACKUP_OWNER_ALL, err));
+    }
+    if (j->run.encryption == NULL || j->subject.ns.len > 0) {
+        return KL_OK;
+    }
+    /* In an encrypted backup, a later erasure destroys the key of its account. */
+    const struct kl__reservation_filter all = {.users = j->subject.users, .includes_active = true};
+    return kl__reservations_each(j->run.engine->options.store, j->run.snap, all, write_if_active, j, err);
 }
 
 /* Writes the revoked sessions, whose tokens a server with the same signing secret would otherwise accept. */
@@ -223,7 +270,7 @@ static enum kl_rc write_revocations(struct job *j, struct kl_err *err) {
         kl_buf_u8(&j->record, KL__BACKUP_REVOCATION);
         kl_buf_lstr(&j->record, kl_slice_from(kl_iter_key(it), 1));
         kl_buf_slice(&j->record, kl_iter_value(it));
-        KL_TRY(put_record(j, err));
+        KL_TRY(put_owned_record(j, KL_S(""), KL_BACKUP_OWNER_NONE, err));
     }
     return kl_iter_status(it, err);
 }
@@ -268,6 +315,8 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
         KL_TRY(write_namespaces(j, info, err));
         KL_TRY(write_storages(j, err));
         KL_TRY(kl__origin_describe(j->run.engine, write_origin, j, &info->database, err));
+        const struct kl__reservation_filter inactive = {.users = j->subject.users};
+        KL_TRY(kl__reservations_each(j->run.engine->options.store, j->run.snap, inactive, add_reserved, j, err));
     }
     if (is_main && KL_WRITES(KL_FORMAT_0_4)) {
         KL_TRY(kl__backup_guest_key(j->run.engine, &j->arena, &info->guest_key, err));
@@ -303,10 +352,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
         KL_TRY(KL_WRITES(KL_FORMAT_0_4) ? write_revocations(j, err) : KL_OK);
     }
     if (is_main) {
-        /* In an encrypted backup, a later erasure destroys the key of its account. */
-        const struct kl__reservation_filter filter = {
-            .users = j->subject.users, .includes_active = j->run.encryption != NULL && j->subject.ns.len == 0};
-        KL_TRY(kl__reservations_each(j->run.engine->options.store, j->run.snap, filter, write_reservation, j, err));
+        KL_TRY(write_reservations(j, err));
     }
     struct kl_backup_out *out = j->out;
     j->out = NULL;
@@ -360,6 +406,9 @@ static enum kl_rc write_files(void *ctx, struct kl_err *err) {
         .begun_us = j->at.begun_us};
     j->run.snap = j->at.snap;
     KL_TRY(read_placements(j, err));
+    if (KL_WRITES(KL_FORMAT_0_4)) {
+        kl_backup_index_begin(j->run.backup);
+    }
     KL_TRY(kl__backup_encryption_begin(&j->run, err));
     size_t n = kl_cat_n_tables(j->at.cat);
     j->files = kl_xcalloc(n + 1, sizeof(*j->files));
@@ -381,10 +430,12 @@ static enum kl_rc write_files(void *ctx, struct kl_err *err) {
     if (j->subject.users.len == 0) {
         KL_TRY(kl__backup_topics(&j->run, j->at.cat, j->subject.ns, &j->topics_file, err));
     }
+    KL_TRY(kl_backup_index_reserve(j->run.backup, &j->index, err));
     KL_TRY(write_definitions(j, &j->info, err));
     kl_snapshot_release(j->run.engine->options.store, j->run.snap);
     j->run.snap = j->at.snap = NULL;
-    return kl__backup_encryption_end(&j->run, err);
+    KL_TRY(kl__backup_encryption_end(&j->run, err));
+    return kl_backup_index_end(j->run.backup, &j->index, err);
 }
 
 /* Records the result of a group that has written a part, and checks that this node sees the same part. */
@@ -524,6 +575,8 @@ static void job_deinit(struct job *j) {
     char stage[KL_BACKUP_PATH_MAX];
     kl__backup_stage(j->run.engine, kl__job_id(j->job), stage);
     kl_backup_out_abort(j->out);
+    kl_backup_out_abort(j->index.pages);
+    kl_backup_out_abort(j->index.root);
     kl__backup_encryption_free(&j->run);
     kl__backup_snapshot_deinit(j->run.engine, &j->at);
     kl__backup_reuse_end(j->run.backup);
@@ -532,6 +585,7 @@ static void job_deinit(struct job *j) {
     kl_buf_deinit(&j->record);
     kl_arena_deinit(&j->arena);
     kl_map_deinit(&j->stored);
+    kl_map_deinit(&j->reserved);
     free(j->files);
 }
 

@@ -35,7 +35,8 @@
  *   'p'  user, empty for the shared scope
  *   'x'  u32 id, such as KL_CALLS_ID | s key suffix | value
  *
- * encrypt.h describes the additional file of an encrypted backup, and parts.h a backup of several Raft groups.
+ * A partition record may be repeated. encrypt.h describes the additional file of an encrypted backup, index.h the files
+ * of the index, and parts.h a backup of several Raft groups.
  *
  * Clients that subscribed to a table before it was restored receive all of its rows again. */
 #ifndef KL_ADMIN_BACKUP_BACKUP_H

@@ -99,12 +99,8 @@ static enum kl_rc dump_record(
     if (d->out == NULL) {
         KL_TRY(kl_backup_out_new(d->run->backup, &d->out, &d->file, err));
     }
-    if (!d->has_scope) {
-        d->has_scope = true;
-        kl_buf_u8(&d->record, KL__BACKUP_PARTITION);
-        kl_buf_slice(&d->record, scope->user);
-        KL_TRY(put_record(d, scope->user, err));
-    }
+    KL_TRY(kl__backup_enter_scope(d->run, d->out, scope, !d->has_scope, err));
+    d->has_scope = true;
 
     d->key = rest;
     if (d->run->encryption != NULL && scope->shard == KL_SHARD_SHARED) {

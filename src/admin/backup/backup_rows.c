@@ -214,9 +214,7 @@ static enum kl_rc dump_partition(struct kl__backup_pass *pass, struct kl_err *er
     if (d->out == NULL) {
         KL_TRY(kl_backup_out_new(d->run->backup, &d->out, &d->file, err));
     }
-    kl_buf_u8(&d->record, KL__BACKUP_PARTITION);
-    kl_buf_slice(&d->record, d->user);
-    KL_TRY(put_record(d, err));
+    KL_TRY(kl__backup_enter_scope(d->run, d->out, &pass->scope, true, err));
 
     if (d->kind == KL__BACKUP_ROW && d->segments != NULL) {
         KL_TRY(skip_archived(d, pass, err));
@@ -226,6 +224,7 @@ static enum kl_rc dump_partition(struct kl__backup_pass *pass, struct kl_err *er
         if (d->n++ % CHECK_EVERY == 0 && *d->run->stop) {
             return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
         }
+        KL_TRY(kl__backup_enter_scope(d->run, d->out, &pass->scope, false, err));
         KL_TRY(put_entry(d, rest, kl_iter_value(pass->it), err));
     }
     return KL_OK;

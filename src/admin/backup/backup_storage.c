@@ -304,6 +304,10 @@ enum kl_rc kl__backup_upload(
 
 /* ---- download ---- */
 
+static enum kl_rc fail_missing(const char *location, const char *name, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: file %s is missing", location, name);
+}
+
 enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const struct kl_backup *b, uint32_t number,
     const _Atomic bool *stop, struct kl_err *err) {
     char object[OBJECT_BYTES], name[24], file[KL_BACKUP_FILE_PATH_BYTES];
@@ -324,7 +328,7 @@ enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const str
     enum kl_rc rc = kl_object_store_get_file(r.blob, object_of(&r, name, object), NULL, file, &r.until, err);
     kl__archive_close(e, r.storage);
     if (rc == KL_E_NOT_FOUND) {
-        return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: file %s is missing", location, name);
+        return fail_missing(location, name, err);
     }
     return rc;
 }
@@ -338,6 +342,9 @@ static enum kl_rc read_range(const struct kl_backup__stream *s, uint32_t number,
     const struct kl_object_store_range range = {offset, length};
     enum kl_rc rc = kl_object_store_get(r.blob, object_of(&r, name, object), &range, out, &r.until, err);
     kl__archive_close(s->engine, r.storage);
+    if (rc == KL_E_NOT_FOUND) {
+        return fail_missing(s->location, name, err);
+    }
     return rc;
 }
 

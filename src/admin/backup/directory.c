@@ -317,6 +317,7 @@ void kl_backup_close(struct kl_backup *b) {
     if (b == NULL) {
         return;
     }
+    kl_backup__index_free(b);
     if (b->partial_fd >= 0) {
         if (remove_data_dir(b->dir_fd, b->path, NULL) == KL_OK) { /* another group may still be writing */
             unlinkat(b->dir_fd, KL_BACKUP__PARTIAL, 0);

@@ -2,6 +2,7 @@
  *
  * Each record in a file is a little-endian u32 length followed by that many bytes. */
 #include "admin/backup/directory_internal.h"
+#include "admin/backup/index.h"
 #include "os/os.h"
 #include "os/writeback.h"
 
@@ -88,6 +89,12 @@ static enum kl_rc hash_file(
     return n == 0 ? KL_OK : kl_fail(err, KL_E_IO, "%s", strerror(code));
 }
 
+enum kl_rc kl_backup__fail_mismatch(
+    const struct kl_backup *b, uint32_t number, const char *property, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: file %s/%06u has the wrong %s", b->path,
+        KL_BACKUP__DATA, number, property);
+}
+
 /* Returns KL_E_CORRUPT unless the open file has the size and checksums in `want`. If the backup is being written, sets
  * the SHA-256 instead of comparing it. */
 static enum kl_rc compare_checksum(const struct kl_backup *b, uint32_t number, int fd, struct kl_backup__entry *want,
@@ -107,8 +114,7 @@ static enum kl_rc compare_checksum(const struct kl_backup *b, uint32_t number, i
         memcmp(found.sha256, want->sha256, KL__SHA_BYTES) == 0) {
         return KL_OK;
     }
-    return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: file %s/%06u %s", b->path, KL_BACKUP__DATA, number,
-        found.bytes != want->bytes ? "has the wrong size" : "has the wrong checksum");
+    return kl_backup__fail_mismatch(b, number, found.bytes != want->bytes ? "size" : "checksum", err);
 }
 
 enum kl_rc kl_backup_open_file(const struct kl_backup *b, uint32_t number, int *ret_fd, struct kl_err *err) {
@@ -225,6 +231,9 @@ struct kl_backup_out {
     XXH3_state_t *state;
     struct kl_crypto_key key;
     struct kl_buf plain, block; /* the plaintext of the next block, and space for encrypting it */
+    bool has_chunk;             /* the file is indexed */
+    uint32_t chunk;
+    struct kl_buf chunk_bytes, owner; /* the stored bytes of the current chunk, and the owner of its last record */
     size_t n;
     char buffer[KL_BACKUP__BUFFER_BYTES];
 };
@@ -268,7 +277,11 @@ static enum kl_rc flush_buffer(struct kl_backup_out *o, struct kl_err *err) {
     return write_out(o, kl_slice(o->buffer, n), err);
 }
 
+/* Appends stored bytes to the file, through its buffer, and to the current chunk. */
 static enum kl_rc append_bytes(struct kl_backup_out *o, struct kl_slice s, struct kl_err *err) {
+    if (o->has_chunk) {
+        kl_buf_slice(&o->chunk_bytes, s);
+    }
     if (o->n + s.len > sizeof(o->buffer)) {
         KL_TRY(flush_buffer(o, err));
     }
@@ -312,6 +325,44 @@ enum kl_rc kl_backup_out_set_key(struct kl_backup_out *o, const struct kl_crypto
     return KL_OK;
 }
 
+/* Ends the current block, and the current chunk if the file is indexed. */
+static enum kl_rc end_chunk(struct kl_backup_out *o, struct kl_err *err) {
+    KL_TRY(end_block(o, err));
+    if (o->has_chunk) {
+        KL_TRY_ALLOC(!o->chunk_bytes.failed, err);
+        kl_backup__chunk_end(o->backup, o->chunk, kl_buf_view(&o->chunk_bytes));
+        kl_buf_clear(&o->chunk_bytes);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_backup__out_next_chunk(struct kl_backup_out *o, uint32_t *ret_chunk, struct kl_err *err) {
+    KL_ASSERT(o->has_chunk || o->bytes + o->n + o->plain.len == 0);
+    KL_TRY(end_chunk(o, err));
+    o->has_chunk = true;
+    *ret_chunk = o->chunk = kl_backup__chunk_begin(o->backup, o->number);
+    return KL_OK;
+}
+
+enum kl_rc kl_backup_out_set_owner(
+    struct kl_backup_out *o, struct kl_slice owner, bool *ret_is_first, struct kl_err *err) {
+    const bool has_space = o->has_chunk && o->chunk_bytes.len + o->plain.len < KL_BACKUP__CHUNK_BYTES;
+    *ret_is_first = o->backup->index != NULL && !(has_space && kl_slice_eq(owner, kl_buf_view(&o->owner)));
+    if (!*ret_is_first) {
+        return KL_OK;
+    }
+    const bool is_selectable = !kl_slice_eq(owner, KL_BACKUP_OWNER_NONE);
+    if (!has_space || !is_selectable || kl_slice_eq(kl_buf_view(&o->owner), KL_BACKUP_OWNER_NONE)) {
+        KL_TRY(kl_backup__out_next_chunk(o, &(uint32_t){0}, err));
+    }
+    if (is_selectable) {
+        kl_backup__chunk_add_owner(o->backup, o->chunk, owner);
+    }
+    kl_buf_clear(&o->owner);
+    kl_buf_slice(&o->owner, owner);
+    return o->owner.failed ? kl_fail_memory(err) : KL_OK;
+}
+
 enum kl_rc kl_backup_put(struct kl_backup_out *o, struct kl_slice record, struct kl_err *err) {
     uint32_t len = (uint32_t)record.len;
     if (record.len > KL_BACKUP_RECORD_MAX) {
@@ -327,13 +378,15 @@ void kl_backup_out_abort(struct kl_backup_out *o) {
         XXH3_freeState(o->state);
         kl_buf_deinit(&o->plain);
         kl_buf_deinit(&o->block);
+        kl_buf_deinit(&o->chunk_bytes);
+        kl_buf_deinit(&o->owner);
         explicit_bzero(&o->key, sizeof(o->key));
         free(o);
     }
 }
 
 enum kl_rc kl_backup_out_end(struct kl_backup_out *o, struct kl_err *err) {
-    enum kl_rc rc = end_block(o, err);
+    enum kl_rc rc = end_chunk(o, err);
     if (rc == KL_OK) {
         rc = flush_buffer(o, err);
     }

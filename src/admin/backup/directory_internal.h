@@ -1,4 +1,4 @@
-/* Internal declarations shared by directory*.c and manifest.c. */
+/* Internal declarations shared by directory*.c, chunks.c, index.c and manifest.c. */
 #ifndef KL_ADMIN_BACKUP_DIRECTORY_INTERNAL_H
 #define KL_ADMIN_BACKUP_DIRECTORY_INTERNAL_H
 
@@ -35,7 +35,7 @@ struct kl_backup {
     /* If set, reuses a file of `previous` instead of a hard link. Returns false on failure. */
     bool (*copy)(struct kl_backup *b, uint32_t from, uint32_t to, uint64_t bytes);
     struct kl_backup__bucket *bucket; /* state of `copy`; NULL unless the upload has begun early */
-    /* If `read` is set, it appends a range of a file, and readers of records use it instead of the data directory. */
+    /* If `read` is set, it appends a range of a file. Readers use it if the data directory lacks the file. */
     struct kl_backup__stream {
         enum kl_rc (*read)(const struct kl_backup__stream *s, uint32_t number, uint64_t offset, size_t length,
             struct kl_buf *out, struct kl_err *err);
@@ -43,6 +43,8 @@ struct kl_backup {
         const char *location;
         const _Atomic bool *stop;
     } stream;
+    uint32_t index_root;            /* number of the file with the root of the index (index.h); 0 if there is none */
+    struct kl_backup__index *index; /* the index that is being collected, or the selected chunks; may be NULL; owned */
     bool is_encrypted;
     struct kl_crypto_key key;              /* the database key; an opened backup has only its id until it is unlocked */
     struct kl__backup_keys *keys;          /* set by kl_backup_unlock */
@@ -81,10 +83,61 @@ int kl_backup__open_regular(int dir_fd, const char *name);
 struct evp_md_ctx_st *kl_backup__sha_new(const struct kl_backup *b);
 /* Checks that a file number is in the manifest. The numbers come from the backup's records, which are untrusted. */
 enum kl_rc kl_backup__check_number(const struct kl_backup *b, uint32_t number, struct kl_err *err);
+/* Sets an error which reports that a file has the wrong size or checksum, and returns KL_E_CORRUPT. */
+enum kl_rc kl_backup__fail_mismatch(
+    const struct kl_backup *b, uint32_t number, const char *property, struct kl_err *err);
 /* Syncs a file or directory to disk. `path` is used only in the error message. */
 enum kl_rc kl_backup__sync(int fd, const char *path, struct kl_err *err);
 /* Writes the last file of an encrypted backup. */
 enum kl_rc kl_backup__write_seal(struct kl_backup *b, const struct kl_backup_info *info, struct kl_err *err);
+
+/* Ends the file's current chunk, if it has one, and sets *ret_chunk to the number of a new one without owners. */
+enum kl_rc kl_backup__out_next_chunk(struct kl_backup_out *o, uint32_t *ret_chunk, struct kl_err *err);
+
+/* ---- chunks.c ---- */
+#define KL_BACKUP__CHUNK_BYTES ((size_t)64 << 10)               /* a chunk ends once it has reached this size */
+#define KL_BACKUP__CHUNK_MAX (4 * (size_t)KL_BACKUP_RECORD_MAX) /* a change record may have three versions */
+struct kl_backup__chunk {
+    uint32_t file, bytes;
+    uint64_t offset; /* set only in an opened backup */
+    uint8_t digest[KL__SHA_BYTES];
+};
+/* The selected chunks of one file, in ascending order. */
+struct kl_backup__selection {
+    bool is_active;
+    struct kl_backup__chunk *chunks;
+    size_t n, cap;
+};
+struct kl_backup__page {
+    uint32_t chunk, first_hash, last_hash;
+};
+struct kl_backup__index {
+    struct kl_backup__chunk *chunks;
+    size_t n_chunks, cap_chunks;
+    struct kl_backup__page *pages;
+    size_t n_pages, cap_pages;
+    /* While the backup is being written: */
+    struct kl_buf entries; /* native u64 values, with the hash in the high half and the chunk in the low half */
+    /* For each file of an opened backup, the selected chunks. */
+    struct kl_backup__selection *files;
+    size_t n_files;
+};
+/* Returns the hash under which the index lists an owner. */
+uint32_t kl_backup__owner_hash(struct kl_slice owner);
+/* Deselects all chunks. */
+void kl_backup__selection_clear(struct kl_backup__index *x);
+/* Computes the digest of a chunk's bytes, padded with zeros. */
+void kl_backup__chunk_digest(const struct kl_backup *b, struct kl_slice bytes, uint8_t ret[KL__SHA_BYTES]);
+/* Adds a chunk to the index of a new backup, and returns its number. */
+uint32_t kl_backup__chunk_begin(struct kl_backup *b, uint32_t file);
+/* Records that the chunk has records of this owner. */
+void kl_backup__chunk_add_owner(struct kl_backup *b, uint32_t chunk, struct kl_slice owner);
+/* Records the size and the digest of a complete chunk. */
+void kl_backup__chunk_end(struct kl_backup *b, uint32_t chunk, struct kl_slice bytes);
+/* Returns the selected chunks of a file, which the backup owns, or NULL if readers receive the whole file. */
+const struct kl_backup__selection *kl_backup__selection_of(const struct kl_backup *b, uint32_t number);
+/* Frees b->index, so that readers receive whole files again. */
+void kl_backup__index_free(struct kl_backup *b);
 
 /* ---- manifest.c: backup.json ---- */
 /* Appends the manifest for the backup's files and `info` to `out`. The caller checks out->failed. */

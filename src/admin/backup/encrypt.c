@@ -1,4 +1,5 @@
 #include "admin/backup/encrypt.h"
+#include "admin/backup/index.h"
 #include "modules/state.h"
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
@@ -112,6 +113,11 @@ static enum kl_rc put_key_record(struct kl__backup_encryption *x, enum kl__key_r
     kl_buf_lstr(&record, user);
     kl_buf_slice(&record, kl_buf_view(ids));
     KL_TRY_ALLOC(!record.failed, err);
+    struct kl_slice owner = user.len > 0 ? user : KL_BACKUP_OWNER_ALL;
+    if (kind == KL__KEY_OF_OWNER) {
+        owner = KL_S("");
+    }
+    KL_TRY(kl_backup_out_set_owner(x->out, owner, &(bool){false}, err));
     KL_TRY(kl_backup_out_set_key(x->out, kind == KL__KEYS_OF_USER ? &x->key : &x->database_key, err));
     return kl_backup_put(x->out, kl_buf_view(&record), err);
 }
@@ -202,6 +208,21 @@ enum kl_rc kl__backup_put(const struct kl__backup_run *run, struct kl_backup_out
         KL_TRY(kl_backup_out_set_key(out, &run->encryption->key, err));
     }
     return kl_backup_put(out, record, err);
+}
+
+enum kl_rc kl__backup_enter_scope(const struct kl__backup_run *run, struct kl_backup_out *out,
+    const struct kl_scope *scope, bool is_new, struct kl_err *err) {
+    bool is_first;
+    KL_TRY(kl_backup_out_set_owner(
+        out, scope->shard == KL_SHARD_META ? KL_BACKUP_OWNER_ALL : scope->user, &is_first, err));
+    if (!is_new && !is_first) {
+        return KL_OK;
+    }
+    char bytes[KL_USER_ID_MAX + 2];
+    struct kl_buf record = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_u8(&record, KL__BACKUP_PARTITION);
+    kl_buf_slice(&record, scope->user);
+    return kl__backup_put(run, out, scope->user, kl_buf_view(&record), err);
 }
 
 enum kl_rc kl__backup_add_owner(const struct kl__backup_run *run, struct kl_slice name, struct kl_err *err) {

@@ -50,6 +50,10 @@ enum kl_rc kl__backup_omits(const struct kl__backup_run *run, struct kl_slice us
 /* Appends a record of the user, or of the database if `user` is empty. */
 enum kl_rc kl__backup_put(const struct kl__backup_run *run, struct kl_backup_out *out, struct kl_slice user,
     struct kl_slice record, struct kl_err *err);
+/* Declares that the next record belongs to the scope. Writes a partition record if `is_new` is set, or if that record
+ * starts a chunk (index.h). */
+enum kl_rc kl__backup_enter_scope(const struct kl__backup_run *run, struct kl_backup_out *out,
+    const struct kl_scope *scope, bool is_new, struct kl_err *err);
 /* Writes an 'o' record, if the name is that of a user who has none yet. */
 enum kl_rc kl__backup_add_owner(const struct kl__backup_run *run, struct kl_slice name, struct kl_err *err);
 /* Adds the owners of a table's rows and tombstones. */

@@ -12,6 +12,7 @@
  *     "adopted": "0123456789abcdef ",  see struct kl_backup_info; optional
  *     "position": 1234, "ids": [7, 9],    see struct kl_backup_info; optional
  *     "log": 5678,                     id of the cluster's log; written only in a cluster
+ *     "index": 4,                      number of the file with the root of the index (index.h); optional
  *     "files": [ {"bytes": 1234, "xxh3": "0123456789abcdef"}, ... ],    data/000001 ...
  *                                      a file may also have a "source"; see struct kl_backup__entry
  *     "xxh3": "0123456789abcdef" }     checksum of all bytes before this member
@@ -116,6 +117,9 @@ void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backu
     }
     if (has_groups) {
         encode_parts(info, out);
+    }
+    if (b->index_root != 0) {
+        kl_buf_printf(out, "\"index\": %u,\n", b->index_root);
     }
     kl_buf_puts(out, "\"files\": [");
     for (size_t i = 0; i < b->n_files; i++) {
@@ -226,6 +230,8 @@ static bool read_info(struct kl_backup *b, struct kl_slice manifest) {
     a->signing_digest = kl_json_int(manifest, "signing", &digest) ? (uint32_t)digest : 0;
     a->guest_key = kl_json_text(manifest, "guest_key", &b->arena).ptr;
     a->adopted = kl_json_text(manifest, "adopted", &b->arena).ptr;
+    int64_t root;
+    b->index_root = kl_json_int(manifest, "index", &root) ? (uint32_t)root : 0;
     read_position(b, manifest);
     a->namespaces = names;
     a->n_namespaces = (size_t)n;

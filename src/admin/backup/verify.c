@@ -6,6 +6,7 @@
 #include "admin/backup/verify.h"
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/directory_internal.h"
+#include "admin/backup/index.h"
 #include "admin/backup/log_dir.h"
 #include "admin/backup/log_end.h"
 #include "admin/backup/parts.h"
@@ -421,6 +422,7 @@ static enum kl_rc verify_contents(struct verify *v, bool is_readable, struct kl_
     if (!is_readable) {
         return KL_OK;
     }
+    KL_TRY(kl_backup_index_verify(v->backup, err));
     KL_TRY(kl__backup_definitions(v->backup, verify_definition, v, err));
     return verify_log(v, err);
 }

@@ -2,13 +2,13 @@
 #include "admin/backup/receipts.h"
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/replay.h"
+#include "admin/backup/restore/scope.h"
 #include "base/fault.h"
 #include "catalog/sequence.h"
 #include "ddl/ddl.h"
 #include "modules/users/erasure/job.h"
 #include "modules/users/erasure/notes.h"
 #include "modules/users/scrub_groups.h"
-#include "storage/archive/archive.h"
 #include "storage/files/garbage.h"
 #include "storage/rpc/peers.h"
 #include "storage/writer/closed_tables.h"
@@ -223,7 +223,7 @@ static enum kl_rc remove_loaded(struct kl__restore_run *run, struct kl_err *err)
 
     for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
         for (uint32_t k = 0; t->in_place && k <= t->table->n_indexes; k++) {
-            kl__cleanup_start(run->engine, t->table->id + k, NULL);
+            kl__restore_discard(run, t->table->id + k);
         }
     }
     while (kl__jobs_each(run->engine->jobs, find_cleanup, NULL) == KL_E_END) {

@@ -39,6 +39,8 @@ extern const struct kl__task_kind kl__restore_release_task;
 bool kl__restore_changes_active_shards(struct kl_slice plan);
 /* Passes the first file of run->source, which is encrypted, to kl__restore_key_record (keys.c). */
 enum kl_rc kl__restore_read_keys(struct kl__restore_run *run, struct kl_err *err);
+/* Reads all key lists of the backup, after a selection has skipped some (keys.c). */
+enum kl_rc kl__restore_read_skipped_keys(struct kl__restore_run *run, struct kl_err *err);
 
 /* ---- one group's work (shards.c) ---- */
 /* Performs KL__RESTORE_LOAD. */

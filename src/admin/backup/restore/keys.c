@@ -6,10 +6,13 @@
  * others. */
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
+#include "admin/backup/index.h"
 #include "admin/backup/restore/groups.h"
+#include "admin/backup/restore/scope.h"
 #include "storage/rpc/owner_key.h"
 #include "storage/writer/erased.h"
 
+#include <stdlib.h>
 #include <unistd.h>
 
 #define PAGES_PER_COMMIT 32
@@ -53,19 +56,22 @@ enum kl_rc kl__restore_key_record(
 enum kl_rc kl__restore_unlock(struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl_err *err) {
     KL_TRY(kl__restore_check_encryption(run->engine, run->backup, run->keyring.len > 0, err));
     if (!run->backup->is_encrypted) {
-        return KL_OK;
+        return kl__restore_select(run, err);
     }
     const struct kl__key_source source = {run->engine, rules, run->keyring, run->stop};
     KL_TRY(kl__backup_keys_open(&run->keys, &source, run->backup->key.id.page, err));
     KL_TRY(kl__restore_prepare_file(run, kl_backup_n_files(run->backup), err));
     KL_TRY(kl_backup_unlock(run->backup, &run->keys, err));
+    KL_TRY(kl__restore_select(run, err));
     return kl__restore_read_keys(run, err);
 }
 
-enum kl_rc kl__restore_read_keys(struct kl__restore_run *run, struct kl_err *err) {
+/* Passes the records of the first file to kl__restore_key_record, or only the lists of the users. */
+static enum kl_rc read_keys(struct kl__restore_run *run, bool with_owners, struct kl_err *err) {
     struct kl_backup_in *in;
     struct kl_slice record;
     enum kl_rc rc = KL_OK;
+    const bool is_selective = kl_backup_is_selective(run->source.backup, KL__BACKUP_KEYS_FILE);
     KL_TRY(kl__restore_prepare_file(run, KL__BACKUP_KEYS_FILE, err));
     KL_TRY(kl_backup_in_new(run->source.backup, KL__BACKUP_KEYS_FILE, &in, err));
     while (rc == KL_OK && (rc = kl_backup_next(in, &record, err)) == KL_OK) {
@@ -73,10 +79,28 @@ enum kl_rc kl__restore_read_keys(struct kl__restore_run *run, struct kl_err *err
         kl_reader_init(&r, record);
         uint8_t kind = kl_read_u8(&r);
         struct kl_slice user = kl_read_lstr(&r);
-        rc = kl__restore_key_record(run, kind, user, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), err);
+        const bool is_selected = !is_selective || user.len == 0 || kl_slice_eq(user, run->user);
+        if (kind == KL__KEY_OF_OWNER ? with_owners : is_selected) {
+            rc = kl__restore_key_record(run, kind, user, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), err);
+        }
     }
     kl_backup_in_free(in);
     return rc == KL_E_END ? KL_OK : rc;
+}
+
+enum kl_rc kl__restore_read_keys(struct kl__restore_run *run, struct kl_err *err) { return read_keys(run, true, err); }
+
+enum kl_rc kl__restore_read_skipped_keys(struct kl__restore_run *run, struct kl_err *err) {
+    /* The lists that the log has added are newer, so they must follow those of the backup. */
+    kl_autofree struct kl__restore_item *known = run->key_lists.items;
+    const size_t n_known = run->key_lists.n;
+    run->key_lists = (struct kl__restore_list){0};
+    kl_map_clear(&run->key_list_bytes);
+    KL_TRY(read_keys(run, false, err));
+    for (size_t i = 0; i < n_known; i++) {
+        KL_TRY(kl__restore_key_record(run, KL__KEYS_OF_USER, known[i].name, known[i].record, err));
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__restore_check_file_key(const struct kl__restore_run *run, struct kl_slice header, struct kl_err *err) {
@@ -168,7 +192,7 @@ enum kl_rc kl__restore_import_keys(const struct kl__restore_run *run, struct kl_
 }
 
 void kl__restore_report_keys(const struct kl__restore_run *run) {
-    if (run->keys.destroyed.count > 0 && run->user.ptr == NULL) {
+    if (run->keys.destroyed.count > 0 && run->user.ptr == NULL && !kl__restore_is_shared_table(run)) {
         kl__job_add_message(run->job, "skipped %zu erased user(s)", run->keys.destroyed.count);
     } else if (run->keys.destroyed.count > 0 && run->is_pattern) {
         kl__job_add_message(run->job, "the backup has %zu erased user(s)", run->keys.destroyed.count);

@@ -15,7 +15,7 @@
  *             A table whose history is not restored stays in the record with id 0, which UNDO reports.
  *   activity  consists of the kinds with the rule KL__WITH_USERS, such as calls and streams. It is passed to its
  *             modules afterwards, in one commit for each user. */
-#include "admin/backup/restore/restore.h"
+#include "admin/backup/restore/scope.h"
 #include "base/fault.h"
 #include "kv/key.h"
 #include "storage/history/internal.h"
@@ -370,7 +370,7 @@ enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struc
     }
     struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
     struct merge m = {.run = run, .cat = cat, .is_final = is_final};
-    enum kl_rc rc = kl__each_partition_in(run->engine, KL_CF_DEAD, run->staging_id, merge_scope, &m, err);
+    enum kl_rc rc = kl__restore_each_scope(run, run->staging_id, merge_scope, &m, err);
     kl_cat_release(cat);
     if (is_final) {
         kl__timer_run_now(run->engine, kl__history_complete_index);

@@ -10,7 +10,7 @@
  * whose completion was not recorded does not restore the data twice.
  *
  * Each file of the backup is verified before it is read. From a backup in a storage, only the required files are
- * downloaded.
+ * downloaded. A restore of one user or one SHARED table reads and verifies only parts of them (scope.h).
  *
  * RESTORE DATABASE (restore.c) replaces the existing tables. RESTORE TABLE and RESTORE USER .. FROM (table.c)
  * add one table, or write its rows into the existing table (in_place.c). users.c does both for the
@@ -66,6 +66,7 @@ struct kl__restore_run {
     int64_t restore_time_us; /* target time of a point-in-time restore; 0 restores the state in the backup */
     struct kl_slice user;    /* restore only this user's rows; if ptr is NULL, restore those of all users */
     bool is_pattern;         /* `user` is a pattern in which % matches any text */
+    bool expects_shared;     /* one table is restored for all users, and is not known to be a USER table */
     bool is_whole;           /* restore the whole database, including storages and keys that no table needs */
     bool with_activity;      /* also restore agent calls and durable streams, if the backup has them */
     /* true if the job has more steps after committing its completion marker, so that it must run again even if that
@@ -221,7 +222,8 @@ enum kl_rc kl__restore_read_activity_mark(struct kl__restore_run *run, struct kl
 #define KL__TOPIC_PART_BYTES 24
 /* Builds and returns the suffix of the marker which records, for other Raft groups, that the job created a topic. */
 struct kl_slice kl__restore_topic_part(uint32_t topic, char ret[KL__TOPIC_PART_BYTES]);
-/* Downloads a file of run->source if necessary, and verifies its checksum. Returns KL_E_CORRUPT on a mismatch. */
+/* Downloads a file of run->source if necessary, and verifies its checksum unless its reader will verify the selected
+ * chunks. Returns KL_E_CORRUPT on a mismatch. */
 enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err);
 
 /* ---- placements (placements.c) ---- */
@@ -237,7 +239,8 @@ enum kl_rc kl__restore_prepare_records(const struct kl__restore_run *run, uint32
 bool kl__restore_omits_message(struct kl__restore_run *run, struct kl_slice user, uint32_t partition);
 
 /* ---- encryption (keys.c) ---- */
-/* Reads the keyring and unlocks run->backup, if that is encrypted. Fails if a page is missing. Changes nothing. */
+/* Reads the keyring and unlocks run->backup, if that is encrypted, and calls kl__restore_select. Fails if a page is
+ * missing. Changes nothing. */
 enum kl_rc kl__restore_unlock(struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl_err *err);
 /* Adds a record that encrypt.h describes to run->key_lists or run->erased_owners. Fails if a page is missing. */
 enum kl_rc kl__restore_key_record(

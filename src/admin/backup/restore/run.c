@@ -1,6 +1,7 @@
 /* Helpers that the steps of a restore share, for lists, for users who were erased after the backup and for access to
  * the backup's files. Runs on the job's thread. */
-#include "admin/backup/restore/restore.h"
+#include "admin/backup/index.h"
+#include "admin/backup/restore/groups.h"
 #include "ddl/ddl.h"
 #include "modules/encryption/encryption.h"
 #include "modules/users/erasure/erasure.h"
@@ -33,6 +34,9 @@ bool kl__restore_loads_shard(const struct kl__restore_run *run, uint16_t shard) 
 }
 
 bool kl__restore_loads_user(const struct kl__restore_run *run, struct kl_slice user) {
+    if (user.len > 0 && kl__restore_is_shared_table(run)) {
+        return false;
+    }
     uint16_t shard = user.len > 0 ? kl_shard_of_user(user, run->engine->user_shards) : KL_SHARD_SHARED;
     return kl__restore_has_user(run, user) && kl__restore_loads_shard(run, shard);
 }
@@ -59,11 +63,13 @@ enum kl_rc kl__restore_note_header(struct kl__restore_run *run, struct kl_slice 
 }
 
 enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err) {
-    if (number > 0 &&
-        number <= kl_backup_n_files(run->source.backup)) { /* kl_backup_verify reports an invalid number */
-        KL_TRY(kl__backup_fetch(run->engine, run->source.location, run->source.backup, number, run->stop, err));
+    struct kl_backup *b = run->source.backup;
+    const bool is_selective = kl_backup_is_selective(b, number);
+    const bool is_streamed = is_selective && kl__backup_is_remote(run->source.location);
+    if (!is_streamed && number > 0 && number <= kl_backup_n_files(b)) { /* kl_backup_verify reports an invalid number */
+        KL_TRY(kl__backup_fetch(run->engine, run->source.location, b, number, run->stop, err));
     }
-    return kl_backup_verify(run->source.backup, number, run->stop, err);
+    return is_selective ? KL_OK : kl_backup_verify(b, number, run->stop, err);
 }
 
 /* ---- synchronous catalog changes ---- */

@@ -3,6 +3,7 @@
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/replay.h"
+#include "admin/backup/restore/scope.h"
 #include "modules/topics/topics.h"
 #include "modules/users/erasure/erasure.h"
 #include "storage/jobs/backfill_record.h"
@@ -86,6 +87,15 @@ static bool needs_part(const struct kl__restore_run *run, const struct kl_backup
     return is_needed;
 }
 
+/* Unlocks the part in run->source, and makes its definitions readable. An encrypted part ends with its seal. */
+static enum kl_rc prepare_part(struct kl__restore_run *run, struct kl_err *err) {
+    struct kl_backup *part = run->source.backup;
+    KL_TRY(kl__restore_prepare_file(run, kl_backup_n_files(part), err));
+    KL_TRY(kl__part_unlock(part, run->backup, err));
+    KL_TRY(kl__restore_select(run, err));
+    return kl__restore_prepare_file(run, kl_backup_n_files(part), err);
+}
+
 enum parts { NEEDED_PARTS, ALL_PARTS };
 
 /* Calls `visit` with run->source set to each part. */
@@ -101,10 +111,7 @@ static enum kl_rc each_part(struct kl__restore_run *run, enum parts which,
         KL_TRY(kl__part_open(run->engine, run->location, &info->parts[i], &part, err));
         run->source =
             (struct kl__restore_source){part.location, part.backup, whole.token + (i + 1) * KL_RAFT_GROUPS_MAX};
-        enum kl_rc rc = kl__restore_prepare_file(run, kl_backup_n_files(part.backup), err);
-        if (rc == KL_OK) {
-            rc = kl__part_unlock(part.backup, run->backup, err);
-        }
+        enum kl_rc rc = prepare_part(run, err);
         if (rc == KL_OK) {
             rc = visit(run, ctx, err);
         }
@@ -244,7 +251,7 @@ static enum kl_rc delete_ledger(void *ctx, const struct kl_scope *scope, struct 
 void kl__restore_reset_usage(const struct kl__restore_run *run) {
     struct usage_reset r = {run, kl__restore_out_new(run->engine)};
     struct kl_err err = {0};
-    if (kl__each_partition_in(run->engine, KL_CF_DEAD, KL_USAGE_ID, delete_ledger, &r, &err) != KL_OK ||
+    if (kl__restore_each_scope(run, KL_USAGE_ID, delete_ledger, &r, &err) != KL_OK ||
         kl__restore_out_commit(r.out, &err) != KL_OK) {
         kl_log_warn("backup", "storage quotas may not count the restored data: %s", err.msg);
     }

@@ -8,6 +8,7 @@
 #include "admin/backup/restore/groups.h"
 #include "admin/backup/restore/names.h"
 #include "admin/backup/restore/replay.h"
+#include "admin/backup/restore/scope.h"
 #include "admin/backup/schedule.h"
 #include "admin/backup/signing_secret.h"
 #include "auth/revoked.h"
@@ -466,17 +467,20 @@ void kl__restore_deinit(struct kl__restore_run *run) {
         kl_log_warn("backup", "UNDO may list rows of tables that the restore has discarded: %s", err.msg);
     }
     if (cleans && run->staging_id != 0) {
-        kl__cleanup_start(run->engine, run->staging_id, NULL);
+        kl__restore_discard(run, run->staging_id);
     }
     for (size_t i = 0; i < run->n_tables; i++) {
         struct kl_table *t = run->tables[i].table;
-        bool left = !run->published || run->tables[i].in_place;
         for (uint32_t k = 0; cleans && kl_table_is_stored(t) && k <= t->n_indexes; k++) {
-            if (left || is_rebuilt(run, t, k)) {
+            if (run->tables[i].in_place) {
+                kl__restore_discard(run, t->id + k);
+            } else if (!run->published || is_rebuilt(run, t, k)) {
                 kl__cleanup_start(run->engine, t->id + k, NULL);
             }
         }
-        kl_table_unref(t);
+    }
+    for (size_t i = 0; i < run->n_tables; i++) {
+        kl_table_unref(run->tables[i].table);
         kl_table_unref(run->tables[i].base);
     }
     kl_tag_map_free(run->placements);
@@ -623,11 +627,30 @@ static void rebuild_indexes(const struct kl__restore_run *run) {
     }
 }
 
+/* Returns the id of the relation auth.users, or 0 if there is none. */
+static uint32_t auth_users_id(struct kl_engine *e) {
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    const struct kl_table *t = kl_cat_auth_users(cat);
+    return t != NULL ? t->id : 0;
+}
+
+/* Returns true if the run has changed neither the accounts nor auth.users, which had the id `before` at its start. */
+static bool keeps_accounts(const struct kl__restore_run *run, uint32_t before) {
+    if (run->backup == NULL || kl_backup_info(run->backup)->users != NULL) {
+        return false; /* a backup of a tenant can create accounts */
+    }
+    if (kl__restore_is_shared_table(run)) {
+        return auth_users_id(run->engine) == before && !(run->tables[0].in_place && run->tables[0].target_id == before);
+    }
+    return run->user.len > 0 && !run->is_pattern;
+}
+
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
     enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
     run->is_latest = run->restore_time_us == KL_RESTORE_LATEST;
     run->token = kl_random_u64();
     run->task = kl__has_other_groups(e) ? run->task : NULL;
+    const uint32_t accounts_id = auth_users_id(e);
     enum kl_rc rc = kl__restore_init(e, job, run, err);
     if (run->was_done) {
         /* an earlier run of the job may have stopped after its commit but before resetting the quota usage */
@@ -645,10 +668,7 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (run->shards.len == 0) { /* otherwise, kl__restore_in_place has done so */
         kl__restore_redact_error(rc, err);
     }
-    /* A backup of a tenant can create accounts, and any restore without a user can replace auth.users. */
-    bool keeps_accounts =
-        run->user.len > 0 && !run->is_pattern && run->backup != NULL && kl_backup_info(run->backup)->users == NULL;
-    if (rc == KL_OK && !keeps_accounts) {
+    if (rc == KL_OK && !keeps_accounts(run, accounts_id)) {
         rc = e->modules->account_rows->synchronize(e, run->stop, err);
     }
     if (rc == KL_OK && run->needs_scrub) {

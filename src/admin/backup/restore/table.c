@@ -22,6 +22,7 @@
 #include "admin/backup/restore/lost_shards.h"
 #include "admin/backup/restore/migrations.h"
 #include "admin/backup/restore/names.h"
+#include "admin/backup/restore/scope.h"
 #include "catalog/privilege.h"
 #include "catalog/profiles.h"
 #include "catalog/sequence.h"
@@ -235,11 +236,12 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
 
 /* ---- the job ---- */
 
-/* Returns true if run->user is a pattern, which means that it contains % and no account has exactly that name. */
-static bool names_pattern(struct kl__restore_run *run) {
-    struct kl_user u;
-    return memchr(run->user.ptr, '%', run->user.len) != NULL &&
-           kl_user_get(run->engine->options.store, run->user, &run->arena, &u, NULL) == KL_E_NOT_FOUND;
+/* Returns true if `user` is a pattern, which means that it contains % and no account has exactly that name. */
+static bool names_pattern(struct kl_engine *e, struct kl_slice user) {
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    return memchr(user.ptr, '%', user.len) != NULL &&
+           kl_user_get(e->options.store, user, &arena, &(struct kl_user){0}, NULL) == KL_E_NOT_FOUND;
 }
 
 static bool is_target(const struct kl__restore_run *run, const struct kl_table *t) {
@@ -260,7 +262,6 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
     }
     if (j->name.len == 0) {
         run->with_activity = true;
-        run->is_pattern = names_pattern(run);
         if (run->is_pattern || kl_backup_info(run->backup)->users != NULL) {
             return kl__restore_users(run, err);
         }
@@ -269,6 +270,7 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
     KL_TRY(kl__restore_find_with_names(run, is_wanted, NULL, &names, err));
     KL_TRY(find_targets(j, err));
     KL_TRY(check_found(j, err));
+    KL_TRY(kl__restore_confirm_selection(run, err));
     for (size_t i = 0; i < run->n_tables; i++) {
         run->tables[i].with_history = j->into_name.len == 0;
     }
@@ -291,7 +293,8 @@ static enum kl_rc run_restore_table(struct kl_engine *e, struct kl__job *job, st
     }
     /* If the statement names no user, the table may be SHARED. The job then continues after its commit, to repeat the
      * erasures in the restored table. */
-    j.run.continues = j.run.user.ptr == NULL;
+    j.run.continues = j.run.expects_shared = j.run.user.ptr == NULL;
+    j.run.is_pattern = j.name.len == 0 && names_pattern(e, j.run.user);
     return kl__restore_job(e, job, &j.run, restore_table, err);
 }
 
