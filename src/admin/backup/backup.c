@@ -183,7 +183,7 @@ static enum kl_rc unreserve(struct job *j, struct kl_slice user, struct kl_slice
 /* Writes the accounts. Fails if the pattern of BACKUP USER matches none. */
 static enum kl_rc write_users(struct job *j, struct kl_err *err) {
     bool any = false;
-    struct kl_iter *it = kl_record_iter(j->run.engine->options.store, KL_META_USER, j->run.snap);
+    struct kl_iter *it = kl__accounts_like(j->run.engine->options.store, j->run.snap, j->subject.users);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         const struct kl_slice user = kl_slice_from(kl_iter_key(it), 1);

@@ -1,5 +1,6 @@
 #include "admin/backup/pass.h"
 #include "kv/advance.h"
+#include "storage/scan/user_records.h"
 #include "storage/writer/walk.h"
 
 #include <stdlib.h>
@@ -53,7 +54,15 @@ static enum kl_rc visit_next(struct kl__backup_pass *pass, struct kl_err *err) {
 }
 
 enum kl_rc kl__backup_pass_run(struct kl__backup_pass *pass, struct kl_err *err) {
-    const struct kl_iter_options options = {.cf = pass->cf, .snap = pass->run->snap, .reads_once = true};
+    const struct kl_slice users = pass->run->users;
+    struct kl_key only = {0};
+    if (users.len > 0 && users.len <= KL_USER_ID_MAX && memchr(users.ptr, '%', users.len) == NULL) {
+        const struct kl_scope scope = kl__user_scope(pass->run->engine, users);
+        kl_key_scope(&only, &scope);
+    }
+
+    const struct kl_iter_options options = {
+        .cf = pass->cf, .prefix = kl_key_view(&only), .snap = pass->run->snap, .reads_once = true};
     kl_auto_iter *it = pass->it = kl_iter_new(pass->run->engine->options.store, &options);
     qsort(pass->ids, pass->n_ids, sizeof(*pass->ids), compare_ids);
     for (kl__seek_shard(it, pass->first_shard); kl__shard_at(it) <= pass->last_shard;) {

@@ -1,4 +1,5 @@
 #include "modules/users/reserved_names.h"
+#include "kv/key.h"
 #include "modules/users/erasure/erasure.h"
 
 #include <openssl/sha.h>
@@ -45,6 +46,15 @@ static bool matches(struct kl__reservation_filter filter, struct kl_slice user) 
     return filter.users.len == 0 || kl_acts_for_user(filter.users, user);
 }
 
+struct kl_iter *kl__accounts_like(struct kl_kv *store, struct kl_snapshot *snap, struct kl_slice users) {
+    struct kl_key prefix = {.len = 1, .data = {KL_META_USER}};
+    for (size_t i = 0; i < KL_MIN(users.len, (size_t)KL_USER_ID_MAX) && users.ptr[i] != '%'; i++) {
+        kl_key_append(&prefix, kl_slice(users.ptr + i, 1));
+    }
+    return kl_iter_new(
+        store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_key_view(&prefix), .snap = snap});
+}
+
 enum kl_rc kl__reservations_each(struct kl_kv *store, struct kl_snapshot *snap, struct kl__reservation_filter filter,
     kl__visit_reservation *visit, void *ctx, struct kl_err *err) {
     /* Accounts are read first, so that a concurrent erasure is seen in either of its states. */
@@ -52,7 +62,8 @@ enum kl_rc kl__reservations_each(struct kl_kv *store, struct kl_snapshot *snap, 
     kl_autofree struct kl__reservation *all = NULL;
     size_t n = 0, capacity = 0;
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
-        kl_auto_iter *it = kl_record_iter(store, kinds[i], snap);
+        kl_auto_iter *it = kinds[i] == KL_META_USER ? kl__accounts_like(store, snap, filter.users)
+                                                    : kl_record_iter(store, kinds[i], snap);
         for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
             const struct kl_slice key = kl_iter_key(it);
             KL_GROW(all, capacity, n + 1);

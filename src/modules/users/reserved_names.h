@@ -24,6 +24,9 @@ bool kl__is_reservation_key(struct kl_slice key);
 /* Adds a reservation to a batch of the metadata shard. */
 void kl__reservation_put(struct kl_batch *batch, const struct kl__reservation *r);
 
+/* Returns an iterator over the accounts that start like a pattern of names, which may be empty. The caller frees it. */
+struct kl_iter *kl__accounts_like(struct kl_kv *store, struct kl_snapshot *snap, struct kl_slice users);
+
 struct kl__reservation_filter {
     /* A pattern of names, or empty for all. Stored reservations always match, because their names are unknown. */
     struct kl_slice users;
