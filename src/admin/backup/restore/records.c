@@ -23,6 +23,7 @@
 #include "storage/writer/erased.h"
 #include "storage/writer/module.h"
 #include "storage/writer/pool.h"
+#include "storage/writer/walk.h"
 
 #define CHANGES_AT_ONCE 500
 
@@ -155,8 +156,12 @@ struct merge {
     const struct kl_cat *cat;
     bool is_final;
     const struct kl_scope *scope;
-    /* id of the restored change record at which the next command resumes; 0 if all records of the scope are merged */
-    int64_t next_id;
+    /* The scopes of one shard that the next commands merge, as names with their lengths. */
+    uint16_t shard;
+    struct kl_buf queued;
+    size_t n_queued;
+    struct kl_reader rest; /* the part of `queued` that is not completely merged */
+    int64_t next_id;       /* id of the change record at which the first scope of `rest` resumes, or 0 */
 };
 
 /* Copies the marker which records that a change was undone from the staging area, or deletes the existing marker if the
@@ -319,48 +324,78 @@ static enum kl_rc merge_change(
     return put_change(m, w, s, &c, err);
 }
 
-/* Merges the next change records of m->scope from the staging area into the history. */
-static enum kl_rc apply_merge(struct kl__cmd *cmd, struct kl__writer *w, struct kl__shard *s) {
-    struct merge *m = KL_CONTAINER_OF(cmd, struct merge, awaited.cmd);
+/* Merges change records of m->scope until *budget is used up. Sets m->next_id to 0 if none remains. */
+static enum kl_rc merge_records(
+    struct merge *m, struct kl__writer *w, struct kl__shard *s, size_t *budget, struct kl_err *err) {
     struct kl_key prefix, from;
-    enum kl_rc rc = KL_OK;
-    size_t n = 0;
     kl__restore_staged_key(&prefix, m->run, m->scope, KL_CHANGES_ID);
     from = prefix;
-    kl_key_append_be64(&from, (uint64_t)m->next_id);
+    kl_key_append_be64(&from, (uint64_t)KL_MAX(m->next_id, (int64_t)1));
     m->next_id = 0;
     if (m->scope->kind == KL_SCOPE_USER && kl__is_erased(w->engine, m->scope->user)) {
         return KL_OK;
     }
-    struct kl_iter *it = open_prefix(w->engine, &prefix);
-    for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+    kl_auto_iter *it = open_prefix(w->engine, &prefix);
+    for (kl_iter_seek(it, kl_key_view(&from)); kl_iter_valid(it); kl_iter_next(it)) {
         if (kl_iter_key(it).len != from.len) { /* skip undo markers, which have longer keys */
             continue;
         }
-        if (n++ == CHANGES_AT_ONCE) {
+        if (*budget == 0) {
             m->next_id = kl_key_row_seq(kl_iter_key(it));
             break;
         }
-        rc = merge_change(m, w, s, it, &cmd->err);
+        --*budget;
+        KL_TRY(merge_change(m, w, s, it, err));
     }
-    return kl_iter_end(it, rc, &cmd->err);
+    return kl_iter_status(it, err);
 }
 
-/* Merges all staged change records of a scope that this group restores. */
-static enum kl_rc merge_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+/* Merges the next change records of the queued scopes from the staging area into the history. */
+static enum kl_rc apply_merge(struct kl__cmd *cmd, struct kl__writer *w, struct kl__shard *s) {
+    struct merge *m = KL_CONTAINER_OF(cmd, struct merge, awaited.cmd);
+    for (size_t budget = CHANGES_AT_ONCE; budget > 0 && m->rest.ptr != m->rest.end;) {
+        struct kl_reader next = m->rest;
+        const struct kl_slice user = kl_read_lstr(&next);
+        const struct kl_scope scope = {m->shard, user.len > 0 ? KL_SCOPE_USER : KL_SCOPE_SHARED, user};
+        m->scope = &scope;
+        const enum kl_rc rc = merge_records(m, w, s, &budget, &cmd->err);
+        m->scope = NULL;
+        KL_TRY(rc);
+        if (m->next_id == 0) {
+            m->rest = next;
+        }
+    }
+    return KL_OK;
+}
+
+/* Merges all staged change records of the queued scopes, and empties the queue. */
+static enum kl_rc merge_queued(struct merge *m, struct kl_err *err) {
+    KL_TRY_ALLOC(!m->queued.failed, err);
+    for (kl_reader_init(&m->rest, kl_buf_view(&m->queued)); m->rest.ptr != m->rest.end;) {
+        if (!m->is_final && *m->run->stop) {
+            return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
+        }
+        kl__awaited_init(&m->awaited, m->run->engine, m->shard, apply_merge);
+        kl__cmd_post_always(&m->awaited.cmd);
+        KL_TRY(kl__awaited_end(&m->awaited, KL_OK, err));
+    }
+    kl_buf_clear(&m->queued);
+    m->n_queued = 0;
+    return KL_OK;
+}
+
+/* Queues a scope that this group restores, so that many scopes share a commit. */
+static enum kl_rc queue_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct merge *m = ctx;
     if (!kl__restore_loads_shard(m->run, scope->shard)) {
         return KL_OK;
     }
-    m->scope = scope;
-    for (m->next_id = 1; m->next_id != 0;) {
-        if (!m->is_final && *m->run->stop) {
-            return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
-        }
-        kl__awaited_init(&m->awaited, m->run->engine, scope->shard, apply_merge);
-        kl__cmd_post_always(&m->awaited.cmd);
-        KL_TRY(kl__awaited_end(&m->awaited, KL_OK, err));
+    if (scope->shard != m->shard || m->n_queued == CHANGES_AT_ONCE) {
+        KL_TRY(merge_queued(m, err));
     }
+    m->shard = scope->shard;
+    m->n_queued++;
+    kl_buf_lstr(&m->queued, scope->user);
     return KL_OK;
 }
 
@@ -370,7 +405,11 @@ enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struc
     }
     struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
     struct merge m = {.run = run, .cat = cat, .is_final = is_final};
-    enum kl_rc rc = kl__restore_each_scope(run, run->staging_id, merge_scope, &m, err);
+    enum kl_rc rc = kl__restore_each_scope(run, run->staging_id, queue_scope, &m, err);
+    if (rc == KL_OK) {
+        rc = merge_queued(&m, err);
+    }
+    kl_buf_deinit(&m.queued);
     kl_cat_release(cat);
     if (is_final) {
         kl__timer_run_now(run->engine, kl__history_complete_index);
@@ -419,6 +458,34 @@ static enum kl_rc apply_activity(struct kl__cmd *cmd, struct kl__writer *w, stru
         if (it.kind->backup == KL__WITH_USERS) {
             KL_TRY(copy_staged(a, it.kind, &to, &cmd->err));
         }
+    }
+    return KL_OK;
+}
+
+struct activity_search {
+    struct kl__walk walk;
+    struct kl_map *users;
+};
+
+static enum kl_rc add_active_user(struct kl__walk *walk, struct kl_err *err) {
+    struct kl_map *users = KL_CONTAINER_OF(walk, struct activity_search, walk)->users;
+    kl_map_put(users, walk->scope.user, users);
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_find_activity(const struct kl__restore_run *run, struct kl_map *users, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = run->stop};
+    for (struct kl__kind_iter it = {0}; has_activity(run) && kl__kind_next(run->engine, &it);) {
+        if (it.kind->backup != KL__WITH_USERS) {
+            continue;
+        }
+        const uint8_t staged_kind = (uint8_t)it.kind->id;
+        const struct kl__walk_phase phases[] = {{KL_CF_DEAD, it.kind->id, .visit_partition = add_active_user},
+            {KL_CF_DEAD, run->staging_id, kl_slice(&staged_kind, 1), .visit_partition = add_active_user}};
+        struct activity_search search = {
+            {.engine = run->engine, .phases = phases, .n_phases = run->staging_id != 0 ? 2 : 1, .until = &until},
+            users};
+        KL_TRY(kl__walk_run(&search.walk, err));
     }
     return KL_OK;
 }

@@ -313,6 +313,8 @@ struct kl__change_record;
 /* Adds a loaded change record to the transaction `w`, or adds its tables to the existing record of that change. */
 enum kl_rc kl__restore_put_change(const struct kl__restore_run *run, struct kl__writer *w, const struct kl_scope *scope,
     struct kl__change_record *c, struct kl_err *err);
+/* Adds the users who have activity, in the store or in the staging area, to a set. Visits all users. */
+enum kl_rc kl__restore_find_activity(const struct kl__restore_run *run, struct kl_map *users, struct kl_err *err);
 /* Replaces the user's durable streams and adds the missing agent calls in one commit, unless an earlier run of the job
  * has done so. `position` is the user's index in the backup; a job must pass ascending positions. */
 enum kl_rc kl__restore_activity(struct kl__restore_run *run, struct kl_slice user, size_t position, struct kl_err *err);

@@ -11,6 +11,9 @@
 
 #include <stdlib.h>
 
+/* A restore of more users skips those without activity, and commits its progress at least this often. */
+#define FEW_USERS 500
+
 /* ---- loading ---- */
 
 /* Loads a table from a row file of run->source, if it has one. */
@@ -325,6 +328,11 @@ static enum kl_rc replace_by_user(struct kl__restore_run *run, struct kl_err *er
         }
     }
 
+    /* Most users have no activity, and would each cost several seeks and a commit. */
+    const bool skips_idle = run->users.n > FEW_USERS;
+    kl_auto_map active = {0};
+    KL_TRY(skips_idle ? kl__restore_find_activity(run, &active, err) : KL_OK);
+
     for (size_t i = 0; i < run->users.n; i++) {
         request.user = run->users.items[i].name;
         if (!kl__restore_loads_user(run, request.user) || kl__restore_skips_account(run, request.user) ||
@@ -339,7 +347,9 @@ static enum kl_rc replace_by_user(struct kl__restore_run *run, struct kl_err *er
         if (!is_done) {
             KL_TRY(kl__restore_in_place(run, &request, &(uint64_t){0}, err));
         }
-        KL_TRY(kl__restore_activity(run, request.user, run->users.items[i].position, err));
+        if (!skips_idle || (run->users.n - 1 - i) % FEW_USERS == 0 || kl_map_get(&active, request.user) != NULL) {
+            KL_TRY(kl__restore_activity(run, request.user, run->users.items[i].position, err));
+        }
     }
     return KL_OK;
 }
