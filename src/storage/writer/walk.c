@@ -244,6 +244,9 @@ bool kl__has_only_shared_keys(const struct kl_table *t) {
 }
 
 bool kl__is_shared_table_id(struct kl_engine *e, uint32_t id) {
+    if (id >= KL_IDEMPOTENCY_ID) { /* the first pseudo table */
+        return false;
+    }
     kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
     return kl__has_only_shared_keys(kl_cat_table_by_id(cat, id));
 }
