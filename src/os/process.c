@@ -2,6 +2,7 @@
  * these metrics are only informational. */
 #include "os/connections.h"
 #include "os/internal.h"
+#include "os/memory_limit.h"
 
 #include <dirent.h>
 #include <poll.h>
@@ -60,40 +61,6 @@ static void read_machine_memory(struct kl_process_stats *ret) {
 
 /* ---- memory limits ---- */
 
-/* Returns the limit in a cgroup file, or UINT64_MAX if there is no limit or no such file. */
-static uint64_t read_group_limit(const char *path) {
-    unsigned long long limit;
-    FILE *f = fopen(path, "re");
-    bool found = f != NULL && fscanf(f, "%llu", &limit) == 1; /* the file contains "max" if there is no limit */
-    if (f != NULL) {
-        fclose(f);
-    }
-    return found ? limit : UINT64_MAX;
-}
-
-/* Returns the smallest memory limit of the process's cgroup and its ancestors. In a container, the container's cgroup
- * appears as the root. */
-static uint64_t group_limit(void) {
-    char line[2048], path[2200];
-    uint64_t least = read_group_limit("/sys/fs/cgroup/memory/memory.limit_in_bytes"); /* cgroup v1 */
-    FILE *f = fopen("/proc/self/cgroup", "re");
-    while (f != NULL && fgets(line, sizeof line, f) != NULL) {
-        line[strcspn(line, "\n")] = '\0';
-        for (char *group = line + 3, *slash = group; strncmp(line, "0::/", 4) == 0 && slash != NULL;) {
-            snprintf(path, sizeof path, "/sys/fs/cgroup%s/memory.max", group);
-            least = KL_MIN(least, read_group_limit(path));
-            slash = strrchr(group, '/');
-            if (slash != NULL) {
-                *slash = '\0';
-            }
-        }
-    }
-    if (f != NULL) {
-        fclose(f);
-    }
-    return least;
-}
-
 static uint64_t own_limit(__rlimit_resource_t which) {
     struct rlimit limit;
     return getrlimit(which, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY ? limit.rlim_cur : UINT64_MAX;
@@ -102,7 +69,7 @@ static uint64_t own_limit(__rlimit_resource_t which) {
 static uint64_t resident_limit(void) {
     struct kl_process_stats p = {0};
     read_machine_memory(&p);
-    return KL_MIN(p.machine_bytes, group_limit());
+    return KL_MIN(p.machine_bytes, kl_cgroup_memory_limit("/proc/self/cgroup", "/sys/fs/cgroup"));
 }
 
 uint64_t kl_process_memory_limit(void) {

@@ -8,6 +8,7 @@
  * because the log is not configured yet.
  *
  * The first load runs on the main thread before any other thread starts. The result is immutable. */
+#include "os/memory_limit.h"
 #include "os/os.h"
 #include "server/config_internal.h"
 #include <errno.h>
@@ -209,11 +210,11 @@ uint32_t kl_config_max_connections(const struct kl_config *c, uint64_t memory_by
     return (uint32_t)n;
 }
 
-/* Scales the memory budgets that were not set explicitly. The defaults assume a memory limit of 4 GiB. With less
- * memory, all budgets shrink in proportion. With more, the partition, archive and block caches grow in proportion,
- * which is safe because they allocate memory only as they fill. */
+/* Scales the memory budgets that were not set explicitly, as os/memory_limit.c lists. The partition, archive and block
+ * caches also grow beyond their defaults, which is safe because they allocate memory only as they fill. */
 static void scale_memory_defaults(struct kl_config_loader *l, uint64_t memory_bytes) {
-    const int64_t baseline_mib = 4096, limit_mib = (int64_t)KL_MIN(memory_bytes >> 20, (uint64_t)1 << 20);
+    const int64_t baseline_mib = KL_MEMORY_BASELINE >> 20;
+    const int64_t limit_mib = (int64_t)KL_MIN(kl_memory_scale(memory_bytes) >> 20, (uint64_t)1 << 20);
     struct kl_config *c = l->config;
     const struct {
         int key;
@@ -229,7 +230,7 @@ static void scale_memory_defaults(struct kl_config_loader *l, uint64_t memory_by
         {KL_CONFIG_AT_execution_query_memory_bytes, &c->execution_query_memory_bytes, false}};
     size_t count;
     const struct kl_config_key *keys = kl_config_keys(&count);
-    for (size_t i = 0; memory_bytes > 0 && i < KL_LEN(budgets); i++) {
+    for (size_t i = 0; i < KL_LEN(budgets); i++) {
         const struct kl_config_origin *origin = &l->origins[budgets[i].key];
         int64_t mib = budgets[i].grows ? limit_mib : KL_MIN(limit_mib, baseline_mib);
         if (!origin->file && !origin->name) {

@@ -20,6 +20,7 @@
 #include "kv/log_loss.h"
 #include "oidc/oidc.h"
 #include "os/copy_marker.h"
+#include "os/memory_limit.h"
 #include "os/memory_pressure.h"
 #include "request/read/temp_file.h"
 #include "server/child.h"
@@ -91,16 +92,17 @@ static enum kl_rc start_oidc(struct kl_server *s, struct kl_err *err) {
 
 /* ---- engine ---- */
 
-/* Creates the budget for memory that is allocated on behalf of users. By default, it is a quarter of the process's
- * memory limit, between 128 MiB and 1 GiB, and one user can use a quarter of it. */
+/* Creates the budget for memory that is allocated on behalf of users. By default, one user can use a quarter of it, or
+ * up to half on a machine so small that a quarter would reject ordinary requests. */
 static void create_budget(struct kl_server *s) {
-    const size_t min_bytes = (size_t)128 << 20, max_bytes = (size_t)1 << 30;
-    size_t bytes = (size_t)s->config->limits_memory_bytes;
+    const size_t min_user_bytes = (size_t)32 << 20;
+    size_t bytes = (size_t)s->config->limits_memory_bytes, share = bytes / 4;
     size_t user_bytes = (size_t)s->config->limits_user_memory_bytes;
     if (bytes == 0) {
-        bytes = KL_MIN(KL_MAX((size_t)kl_process_memory_limit() / 4, min_bytes), max_bytes);
+        bytes = (size_t)kl_memory_for_requests(kl_process_memory_limit());
+        share = KL_MAX(bytes / 4, KL_MIN(bytes / 2, min_user_bytes));
     }
-    s->budget = kl_budget_new(bytes, user_bytes ? user_bytes : bytes / 4);
+    s->budget = kl_budget_new(bytes, user_bytes ? user_bytes : share);
 }
 
 static void create_live(struct kl_server *s) {

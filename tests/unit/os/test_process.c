@@ -6,6 +6,7 @@
 #include <cmocka.h>
 
 #include "os/connections.h"
+#include "os/memory_limit.h"
 #include "os/os.h"
 
 #include <fcntl.h>
@@ -73,6 +74,38 @@ static void memory_limit(void **state) {
     set_data_limit(was.rlim_cur);
 }
 
+static void put_file(const char *root, const char *directory, const char *name, const char *text) {
+    kl_autofree char *parent = kl_xprintf("%s/%s", root, directory), *path = kl_xprintf("%s/%s", parent, name);
+    assert_int_equal(kl_dir_create(parent, 0700, NULL), KL_OK);
+    FILE *f = fopen(path, "we");
+    assert_true(f != NULL && fputs(text, f) >= 0 && fclose(f) == 0);
+}
+
+/* Checks that the smallest limit among a control group and its ancestors applies, in both versions. */
+static void nested_cgroups(void **state) {
+    (void)state;
+    char root[] = "/tmp/kl-cgroup-XXXXXX";
+    assert_non_null(mkdtemp(root));
+    kl_autofree char *membership = kl_xprintf("%s/self/cgroup", root);
+    assert_int_equal(kl_cgroup_memory_limit(membership, root), UINT64_MAX);
+    put_file(root, "memory", "memory.limit_in_bytes", "9000\n");
+    put_file(root, "memory/a", "memory.limit_in_bytes", "5000\n");
+    put_file(root, "memory/a/b", "memory.limit_in_bytes", "7000\n");
+    put_file(root, "a", "memory.max", "4000\n");
+    put_file(root, "a/b", "memory.max", "max\n");
+
+    static const struct {
+        const char *text;
+        uint64_t limit;
+    } cases[] = {{"5:cpu:/x\n4:memory:/a/b\n0::/\n", 5000}, {"4:memory:/docker/unmounted\n", 9000}, {"0::/a/b\n", 4000},
+        {"0::/\n", UINT64_MAX}, {"5:cpu:/a/b\ninvalid\n", UINT64_MAX}};
+    for (size_t i = 0; i < KL_LEN(cases); i++) {
+        put_file(root, "self", "cgroup", cases[i].text);
+        assert_int_equal(kl_cgroup_memory_limit(membership, root), cases[i].limit);
+    }
+    assert_int_equal(kl_dir_remove(root), KL_OK);
+}
+
 static void durations(void **state) {
     (void)state;
     char out[64];
@@ -88,6 +121,6 @@ static void durations(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(metrics), cmocka_unit_test(registered_connections),
-        cmocka_unit_test(memory_limit), cmocka_unit_test(durations)};
+        cmocka_unit_test(memory_limit), cmocka_unit_test(nested_cgroups), cmocka_unit_test(durations)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

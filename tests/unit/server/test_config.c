@@ -3,6 +3,7 @@
  *
  * docs/server.toml.example must equal the output of sample(). After changing api/config.def, run this program once with
  * KL_WRITE_SAMPLE=1 and commit the result. */
+#include "os/memory_limit.h"
 #include "os/os.h"
 #include "server/config.h"
 #include <setjmp.h>
@@ -97,8 +98,8 @@ static void test_little_memory(void **state) {
     const char *toml = "[storage]\nrow_cache_bytes = 67108864\n";
     write_file(FILE_PATH, toml, strlen(toml));
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);
-    assert_int_equal(c.storage_resident_bytes, 128 << 20);
-    assert_int_equal(c.execution_query_memory_bytes, 128 << 20);
+    assert_int_equal(c.storage_resident_bytes, (662 << 20) / 8);
+    assert_int_equal(c.execution_query_memory_bytes, (662 << 20) / 8);
     assert_int_equal(c.storage_row_cache_bytes, 64 << 20); /* an explicit setting is not scaled */
     kl_config_deinit(&c);
     source.memory_bytes = 64 << 20;
@@ -115,6 +116,22 @@ static void test_little_memory(void **state) {
         kl_config_max_connections(&c, source.memory_bytes), KL_MIN(kl_process_file_limit(), (uint64_t)2 << 20));
     assert_int_equal(c.execution_query_memory_bytes, 512 << 20);
     kl_config_deinit(&c);
+}
+
+/* Checks that the default budgets leave space for an idle server, and are no smaller than necessary. */
+static void test_budgets_fit(void **state) {
+    for (uint64_t limit = (uint64_t)256 << 20; limit <= (uint64_t)512 << 30; limit += limit / 4) {
+        struct kl_config c;
+        struct kl_err err = {0};
+        assert_int_equal(kl_config_load(&(struct kl_config_source){.memory_bytes = limit}, &c, &err), KL_OK);
+        const int64_t settings = c.storage_write_buffer_bytes + c.storage_rocksdb_block_cache_size +
+                                 c.storage_row_cache_bytes + c.storage_resident_bytes + c.storage_vector_index_bytes +
+                                 c.storage_cold_cache_bytes + c.stream_max_memory_bytes +
+                                 c.execution_query_memory_bytes;
+        const uint64_t sum = (uint64_t)settings + kl_memory_for_requests(limit) + kl_memory_for_writes(limit);
+        assert_in_range(sum, limit / 2, limit - (48 << 20));
+        kl_config_deinit(&c);
+    }
 }
 
 /* Checks that the choices of enum keys are in the same order as the corresponding C enums. */
@@ -621,6 +638,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_defaults),
         cmocka_unit_test(test_little_memory),
+        cmocka_unit_test(test_budgets_fit),
         cmocka_unit_test(test_enum_order),
         cmocka_unit_test(test_layers),
         cmocka_unit_test(test_invalid_listen),
