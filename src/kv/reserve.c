@@ -13,12 +13,16 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-/* amount by which the reserve file exceeds the space that commits must leave free (disk_space.c) */
+/* least amount by which the reserve file exceeds the space that commits must leave free (disk_space.c) */
 #define EXTRA_BYTES ((uint64_t)8 << 20)
 #define STARTUP_BYTES (EXTRA_BYTES / 4)   /* space needed to start a store without a write-ahead log */
 #define MIN_FREE_BYTES (EXTRA_BYTES / 32) /* free space below which startup fails if there is no reserve file */
 /* on a small disk, the space that commits must leave free is at most 1/SMALL_DISK_DIVISOR of the disk */
 #define SMALL_DISK_DIVISOR 8
+/* The log holds the last commit even if that exceeds the write buffers. This is enough for the largest row and its
+ * previous version, but a tiny disk reserves only 1/COMMIT_DISK_DIVISOR of its size for them. */
+#define COMMIT_BYTES ((uint64_t)2 * KL_ROW_MAX_BYTES)
+#define COMMIT_DISK_DIVISOR 16
 
 struct disk {
     uint64_t free, reserve;
@@ -32,7 +36,9 @@ static bool measure_disk(const char *path, uint64_t headroom, struct disk *ret) 
         return false;
     }
     ret->free = (uint64_t)fs.f_bavail * fs.f_frsize;
-    ret->reserve = KL_MIN(headroom, (uint64_t)fs.f_blocks * fs.f_frsize / SMALL_DISK_DIVISOR) + EXTRA_BYTES;
+    const uint64_t size = (uint64_t)fs.f_blocks * fs.f_frsize;
+    const uint64_t commit = KL_MIN(COMMIT_BYTES, size / COMMIT_DISK_DIVISOR);
+    ret->reserve = KL_MAX(KL_MIN(headroom, size / SMALL_DISK_DIVISOR), commit) + EXTRA_BYTES;
     return true;
 }
 

@@ -4,7 +4,17 @@
 // Also in test-long: encrypted
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { closeSync, existsSync, openSync, readdirSync, readFileSync, rmSync, statfsSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  existsSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statfsSync,
+  statSync,
+  writeSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach } from 'node:test';
 import { mib, SmallDisk, withoutSmallDisks } from '../lib/disks.js';
@@ -240,4 +250,21 @@ test('writes survive a repeatedly full disk and kill -9', { list: 'test-long', s
     await runWithRetry('DROP TABLE d.t');
     await runWithRetry('CREATE TABLE d.t (id BIGINT PRIMARY KEY, v BYTES)');
   }
+});
+
+test('small write buffers leave enough reserve to start with a large row in the log', { skip }, async (t) => {
+  const large = new SmallDisk(384);
+  const small = await Server.start({
+    dataDir: join(large.path, 'data'),
+    config: { 'storage.write_buffer_bytes': 4 * mib, 'execution.max_parameter_size_bytes': 32 * mib },
+  });
+  t.after(() => small.stop().finally(() => large.unmount()));
+  await small.root().ok('CREATE TABLE t (id INT PRIMARY KEY, v TEXT)');
+  await small.root().ok('INSERT INTO t VALUES (1, $1)', [randomBytes(12_400_000).toString('base64')]);
+  await small.kill();
+  const reserved = statSync(join(large.path, 'data/rocksdb.reserve')).size;
+  await large.fill();
+  await small.start();
+  assert.equal(await small.root().value('SELECT count(*)::INT FROM t'), 1);
+  assert.ok(reserved > 16 * mib);
 });
