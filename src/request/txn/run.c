@@ -9,6 +9,7 @@
 #include "request/notices.h"
 #include "request/routine_host.h"
 #include "request/txn/execute.h"
+#include "request/txn/size_limit.h"
 #include "sql/bind/routine/call.h"
 #include "sql/settings/migration.h"
 #include "sql/statement/statement.h"
@@ -21,7 +22,6 @@
 
 /* limit on expression evaluation steps plus bytes written, for a transaction's INSERT statements on a writer thread */
 #define SHORT_STEPS ((uint64_t)4 << 20)
-#define MAX_BYTES ((size_t)100 << 20) /* maximum number of bytes that one transaction may write */
 
 /* ---- running one statement ---- */
 
@@ -314,15 +314,15 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
     }
 
     for (size_t i = x->from; i < x->to; i += KL_MAX(r->stmts[i].n_steps, (size_t)1)) {
+        KL_TRY(kl__txn_check_backfill_size(x, r->stmts[i].bound.plan, err));
         KL_TRY(run_parts(x, i, w, q, err));
 
         x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
         /* UNDO is exempt from the transaction size limit, because it must be able to revert any commit. So are an
          * erasure and RETAIN. Their memory is still limited. */
-        if (x->entry.bytes > MAX_BYTES * limit_factor(r) && r->stmts[i].bound.plan->kind != KL_PLAN_UNDO &&
+        if (x->entry.bytes > KL__TXN_BYTES_MAX * limit_factor(r) && r->stmts[i].bound.plan->kind != KL_PLAN_UNDO &&
             !is_mandatory(r) && !calls_function(x)) {
-            return kl_fail(err, KL_E_TOO_LARGE, "transaction \"%s\" exceeded buffer limit of %zu bytes and was aborted",
-                x->id, MAX_BYTES);
+            return kl__txn_fail_too_large(x, err);
         }
     }
 
