@@ -17,6 +17,7 @@
 #include "base/budget_output.h"
 #include "base/budget_pressure.h"
 #include "base/budget_resize.h"
+#include "base/budget_trusted.h"
 #include "base/clock.h"
 #include "base/internal.h"
 #include "base/map.h"
@@ -63,6 +64,7 @@ struct user {
 struct kl_budget {
     size_t limit, user_limit; /* total and per-user limits in bytes; constant */
     size_t ordinary_limit;    /* the requested memory of a user with ordinary use; constant */
+    size_t headroom_limit;    /* the most that must stay free because of one user; constant */
     pthread_mutex_t lock;     /* protects the following fields */
     size_t bytes, peak_bytes;
     size_t ordinary_bytes; /* the requested memory of all users, counting at most `ordinary_limit` for each */
@@ -81,8 +83,15 @@ struct kl_budget *kl_budget_new(size_t bytes, size_t user_bytes) {
     b->limit = bytes;
     b->user_limit = KL_MIN(user_bytes, bytes);
     b->ordinary_limit = KL_MAX(bytes / ORDINARY_PARTS, ORDINARY_MIN);
+    b->headroom_limit = bytes;
     KL_MUST(pthread_mutex_init(&b->lock, NULL) == 0);
     kl_map_init(&b->users);
+    return b;
+}
+
+struct kl_budget *kl_budget_new_trusted(size_t bytes) {
+    struct kl_budget *b = kl_budget_new(bytes, bytes - bytes / 4);
+    b->headroom_limit = bytes / 4;
     return b;
 }
 
@@ -142,7 +151,8 @@ static void set_held(struct kl_budget *b, struct kl_holder *h, size_t bytes) {
 
 /* Returns how many bytes of the budget must stay free if a user holds `bytes`. */
 static size_t headroom_for(const struct kl_budget *b, size_t bytes) {
-    return bytes <= b->limit / MINIMUM_PARTS ? bytes : KL_MAX(bytes, b->limit / RESERVE_PARTS);
+    size_t headroom = bytes <= b->limit / MINIMUM_PARTS ? bytes : KL_MAX(bytes, b->limit / RESERVE_PARTS);
+    return KL_MIN(headroom, b->headroom_limit);
 }
 
 /* Returns true if the rules at the top of this file allow a charge to take `bytes` more. The caller holds the lock. */

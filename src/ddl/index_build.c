@@ -21,6 +21,7 @@
 #include "ddl/index_run.h"
 #include "kv/ingest.h"
 #include "kv/recent.h"
+#include "os/memory_limit.h"
 #include "sql/lex/redact_error.h"
 #include "storage/index/text.h"
 #include "storage/index/vector.h"
@@ -33,9 +34,10 @@
 
 #define TARGET "index"
 #define FILE_ENTRIES 10000 /* a build that writes at least this many entries in batches flushes them to an SST file */
-#define RUN_BYTES ((size_t)30 << 20) /* size of the entries that are sorted together */
-#define CONFLICTS_MAX 2              /* after this many abandoned runs, the build stops sorting */
-#define ROWS_PER_CHECK 4096          /* the deadline is checked once per this many rows */
+#define RUN_BYTES_MAX ((size_t)30 << 20) /* size of the entries that are sorted together */
+#define RUN_SHARE 32                     /* on a small machine, they use this fraction of the memory for writes */
+#define CONFLICTS_MAX 2                  /* after this many abandoned runs, the build stops sorting */
+#define ROWS_PER_CHECK 4096              /* the deadline is checked once per this many rows */
 
 /* State of one index build, started by a statement or resumed in the background. */
 struct build {
@@ -59,6 +61,7 @@ struct build {
     size_t n_rows;             /* number of rows visited so far */
     size_t n_entries;          /* number of entries written in batches so far */
     struct kl__index_run *run; /* NULL unless the current step has large commits */
+    size_t run_bytes;          /* size limit of `run` */
     bool is_sorted;            /* the next commit ingests `run` */
     unsigned n_conflicts;
     struct kl_buf tmp;
@@ -68,6 +71,7 @@ struct build {
 static struct build *build_new(struct kl_engine *e) {
     struct build *b = kl_xcalloc(1, sizeof(*b));
     b->engine = e;
+    b->run_bytes = KL_MIN(RUN_BYTES_MAX, (size_t)kl_memory_for_writes(kl_process_memory_limit()) / RUN_SHARE);
     kl__wait_init(&b->writer);
     kl_buf_init(&b->tmp, 2 * KL_PK_MAX);
     kl_arena_init(&b->arena, (size_t)64 << 20);
@@ -305,7 +309,7 @@ static enum kl_rc step_with_lock(struct kl__walk *walk, struct kl_err *err) {
     struct kl_kv *store = b->engine->options.store;
     bool sorts = b->n_conflicts < CONFLICTS_MAX && kl_kv_can_ingest(store, KL_CF_IDX);
     b->run = sorts ? kl__index_run_new(store, b->index) : NULL;
-    walk->large_commit_bytes = sorts ? RUN_BYTES : 0;
+    walk->large_commit_bytes = sorts ? b->run_bytes : 0;
     enum kl_rc rc = kl__walk_step(walk, err);
     kl__index_run_free(b->run);
     kl__cold_unlock(b->engine, b->table);

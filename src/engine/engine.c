@@ -1,6 +1,7 @@
 /* Starts, stops and frees the engine and its components. */
 #include "engine/engine.h"
 #include "admin/state.h"
+#include "base/budget_trusted.h"
 #include "cluster/replica/follow.h"
 #include "cluster/replica/state.h"
 #include "cluster/sharding/sharding.h"
@@ -8,6 +9,7 @@
 #include "engine/modules.h"
 #include "engine/verify_backup.h"
 #include "modules/state.h"
+#include "os/memory_limit.h"
 #include "storage/jobs/jobs.h"
 #include "storage/jobs/running.h"
 #include "storage/rpc/peer_requests.h"
@@ -122,7 +124,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->locks = kl__locks_new(o->row_lock_idle_ms);
     e->txn->open = kl__open_list_new();
     e->txn->group_locks = kl__group_locks_new(e);
-    e->txn->long_writes = kl_budget_new(KL__LONG_WRITES_BYTES, KL__LONG_WRITES_BYTES);
+    e->txn->long_writes = kl_budget_new_trusted((size_t)kl_memory_for_writes(kl_process_memory_limit()));
     e->txn->key_usage = kl__key_usage_new();
     kl_kv_poll_disk(o->store); /* reserves disk space that the next startup may need */
     kl__pools_start(e);

@@ -24,6 +24,7 @@
  *
  * When tail.c finds the record in the write-ahead log, it reads the operations from the operations file. That file is
  * therefore retained as long as the log. */
+#include "kv/commit_size.h"
 #include "kv/deleted.h"
 #include "kv/ingest.h"
 #include "kv/internal.h"
@@ -371,6 +372,21 @@ bool kl_batch_is_large(const struct kl_batch *b) {
         ranges |= ops[i].range; /* a table file cannot order operations before and after a range deletion */
     }
     return (is_wide || 2 * rows >= min) && !ranges;
+}
+
+void kl_batch_add_commit_size(const struct kl_batch *b, struct kl_commit_size *sum) {
+    size_t n;
+    const struct kl_batch__op *op = kl_batch__ops(b, &n);
+    const bool is_large = kl_batch_is_large(b);
+    sum->n_ops += n;
+    sum->bytes += kl_batch_bytes(b);
+    for (const struct kl_batch__op *end = op + n, *next; is_large && op < end; op = next) {
+        next = end_of_run(b, op, end);
+        if (is_large_run(kl_batch__store(b), op, next)) {
+            sum->n_ops -= (size_t)(next - op);
+            sum->bytes -= next[-1].key_at + next[-1].key_len + next[-1].value_len - op->key_at;
+        }
+    }
 }
 
 /* Prepares a large commit from `keys`, or from the batch of `w` if `keys` is NULL. */

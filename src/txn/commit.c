@@ -24,6 +24,7 @@
 #include "txn/dml/read_tracker.h"
 #include "txn/file_copies.h"
 #include "txn/internal.h"
+#include "txn/memory.h"
 #include "txn/topic_ops.h"
 
 #include <stdlib.h>
@@ -124,6 +125,7 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     if (ws->writer.journal != NULL) {
         KL_TRY(kl__journal_put_entries(&ws->writer, &ws->shared_charge, err));
     }
+    KL_TRY(kl__txn_charge_sort(ws, err));
     ws->prepared = true;
     ws->needs_prepare = false;
     kl__txn_note_replaced(ws);
@@ -133,6 +135,8 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
             kl_batch_sort(ws->shards[i].batch);
         }
     }
+
+    KL_TRY(kl__txn_charge_commit(ws, err));
 
     /* Validate before writing files, which a conflict would make useless. */
     KL_TRY(validate_until_few(ws, err));
@@ -293,14 +297,13 @@ static enum kl_rc validate_on_writer(struct kl__workspace *ws, struct kl__writer
     return kl__workspace_has_ddl(ws) ? kl__txn_validate_migration(ws, err) : KL_OK;
 }
 
-/* Assigns the real _seq values, and appends the private operations to the pending batches. Returns true if the files of
- * a large transaction are used. */
-static bool append_operations(struct kl__workspace *ws) {
+/* Assigns the real _seq values, and appends the private operations to the pending batches. `uses_files` means that the
+ * values in the files of a large transaction have been claimed. */
+static void append_operations(struct kl__workspace *ws, bool uses_files) {
     const struct kl__writer *own = &ws->writer;
 
     /* Either way, the values exceed all that the generator has issued so far. The validation of other transactions
      * relies on that to find these rows. */
-    bool uses_files = ws->bulks != NULL && kl_snowflake_claim(ws->engine->options.ids, &ws->ahead);
     if (uses_files) {
         ws->seqs = ws->ahead;
     } else if (own->n_seqs > 0) {
@@ -330,7 +333,6 @@ static bool append_operations(struct kl__workspace *ws) {
             kl__due_put_partition(ws->engine, &p->scope, p->table, removes_versions);
         }
     }
-    return uses_files;
 }
 
 /* Commits the notifications for the accounts that may read every private partition that the transaction has used. */
@@ -385,7 +387,11 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     KL_TRY(kl__quota_apply(w, &own->quota, cat, err));
     commit_counters(ws, cat);
 
-    bool uses_files = append_operations(ws);
+    const bool uses_files = ws->bulks != NULL && kl_snowflake_claim(ws->engine->options.ids, &ws->ahead);
+    if (ws->bulks != NULL && !uses_files) {
+        KL_TRY(kl__txn_charge_commit_without_files(ws, err));
+    }
+    append_operations(ws, uses_files);
     ws->change = own->journal != NULL ? kl__journal_put_records(own, &ws->seqs) : 0;
 
     /* Renumbering every change of a large transaction would delay other writes, so one change per partition is reported

@@ -71,6 +71,14 @@ struct kl__locked_row {
     bool is_key_share; /* true if only a deletion of the row is a conflict */
 };
 
+/* The state of memory.c. */
+struct kl__txn_memory {
+    size_t charged_bytes;    /* the part of the transaction's charge that is for its batches and arrays */
+    size_t uncharged_bytes;  /* approximate size of the changes since that was updated */
+    size_t probed_bytes;     /* charged_bytes when the memory of the process was last checked */
+    struct kl_charge commit; /* the reservation for the commit */
+};
+
 struct kl__workspace {
     struct kl_engine *engine;
     int64_t begun_ns;
@@ -122,6 +130,7 @@ struct kl__workspace {
      * no shard has such files */
     struct kl_bulk **bulks;
     struct kl_snowflake_block ahead; /* _seq values that were reserved in advance for the rows in `bulks` */
+    struct kl__txn_memory memory;
     struct kl__footprint footprint;
     struct kl_map file_copies;  /* key of a file's record -> struct kl__file_copy (file_copies.h) */
     struct kl_map copied_bytes; /* user -> total size of the user's copies */

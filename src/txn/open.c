@@ -3,6 +3,7 @@
 #include "kv/scrub.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/locks/locks.h"
+#include "txn/memory.h"
 #include "txn/open_copy.h"
 #include "txn/state.h"
 #include "txn/validate.h"
@@ -60,7 +61,7 @@ static void drop_workspace(struct kl__open_txn *t) {
     kl__workspace_free(t->ws);
     t->ws = NULL;
     kl_charge_end(&t->charge);
-    t->batch_bytes = 0;
+    t->lock_bytes = 0;
     t->entry.bytes = 0;
 }
 
@@ -378,15 +379,16 @@ void kl__open_fail(struct kl__open_txn *t) {
 
 enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
     KL_ASSERT(t->in_use && t->ws != NULL);
-    size_t written = kl__workspace_bytes(t->ws), now = written + t->locker.n_locks * KL__LOCK_BYTES;
-    if (now > t->batch_bytes && !kl_charge_add(&t->charge, now - t->batch_bytes)) {
+    KL_TRY(kl__workspace_charge(t->ws, err));
+    const size_t now = t->locker.n_locks * KL__LOCK_BYTES;
+    if (now > t->lock_bytes && !kl_charge_add(&t->charge, now - t->lock_bytes)) {
         return kl__workspace_error(t->ws, KL_E_TOO_LARGE, err);
     }
-    if (now < t->batch_bytes) {
-        kl_charge_sub(&t->charge, t->batch_bytes - now);
+    if (now < t->lock_bytes) {
+        kl_charge_sub(&t->charge, t->lock_bytes - now);
     }
-    t->batch_bytes = now;
-    t->entry.bytes = written;
+    t->lock_bytes = now;
+    t->entry.bytes = kl__workspace_bytes(t->ws);
     t->entry.state = kl__workspace_writes(t->ws) ? KL__TXN_OPEN_WRITE : KL__TXN_OPEN_READ;
     return KL_OK;
 }

@@ -107,7 +107,7 @@ struct kl__open_txn {
     /* the transaction's uncommitted changes and read set; NULL if its changes have been discarded */
     struct kl__workspace *ws;
     struct kl_charge charge; /* accounts for the memory of `ws` */
-    size_t batch_bytes;      /* number of bytes in `charge` that are for its write batches and row locks */
+    size_t lock_bytes;       /* number of bytes in `charge` that are for its row locks */
     struct kl__open_savepoint *savepoints;
     struct kl__open_copy *copy; /* the unfinished COPY (open_copy.h), or NULL; owned */
     uint32_t dropped[32];       /* IDs of the tables that were created with ON COMMIT DROP */

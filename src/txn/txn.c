@@ -5,7 +5,7 @@
 #include "topic_log/topic_log.h"
 #include "txn/file_copies.h"
 #include "txn/internal.h"
-#include "txn/state.h"
+#include "txn/memory.h"
 #include "txn/validate.h"
 
 #include <stdlib.h>
@@ -23,11 +23,15 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     ws->writer.record_policy_read = kl__txn_record_policy_read;
     ws->writer.record_foreign_key_read = kl__txn_relate;
     ws->writer.record_locked_row = kl__txn_record_locked_row;
+    ws->writer.charge_change = kl__txn_charge_change;
     ws->writer.own = ws->shards = kl_xmalloc(e->n_shards * sizeof(*ws->shards));
     kl_arena_init(&ws->arena, PARTITION_BYTES);
     kl__writer_buffers_init(&ws->writer);
     ws->writer.drain.charge = ws->writer.scratch.charge = charge;
     kl_charge_begin(&ws->shared_charge, kl__workspace_budget(e, false), charge != NULL ? charge->user : KL_S(""));
+    if (charge != NULL && charge->budget != NULL) {
+        ws->writer.drain.limit = ws->writer.scratch.limit = SIZE_MAX; /* the budget limits them */
+    }
     return ws;
 }
 
@@ -75,6 +79,7 @@ void kl__workspace_free(struct kl__workspace *ws) {
     kl__file_copies_end(ws);
     kl__counters_release(&ws->writer.counters);
     kl_charge_end(&ws->shared_charge);
+    kl_charge_end(&ws->memory.commit);
 
     if (kl__workspace_is_large(ws)) { /* Freeing hundreds of megabytes would block the event loop for too long. */
 
@@ -86,24 +91,6 @@ void kl__workspace_free(struct kl__workspace *ws) {
         }
     }
     free_workspace(ws);
-}
-
-struct kl_budget *kl__workspace_budget(const struct kl_engine *e, bool is_limited) {
-    return is_limited && e->options.budget != NULL ? e->options.budget : e->txn->long_writes;
-}
-
-enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, struct kl_err *err) {
-    const struct kl_charge *c = ws->writer.drain.charge;
-    if (rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0) {
-        return rc;
-    }
-    if (c->budget == ws->engine->options.budget) {
-        rc = kl_charge_error(c, err);
-        kl_err_hint(err, "Change fewer rows in one transaction.");
-        return rc;
-    }
-    return kl_fail(err, KL_E_TOO_LARGE,
-        "the transaction's changes exceed the memory available for uncommitted changes; change fewer rows at a time");
 }
 
 /* ---- snapshots ---- */

@@ -484,12 +484,13 @@ enum kl_rc kl__open_run_in_place(struct kl__run *r) {
 void kl__open_committed(struct kl__run *r) {
     r->rc = to_conflict(r->rc, r->err);
     /* Report a conflict, because the transaction has ended and the client cannot retry just the COMMIT. */
-    if (r->rc == KL_E_OVERLOADED) {
+    const bool lacks_memory = r->rc == KL_E_OVERLOADED && r->err->mark == KL_MARK_MEMORY;
+    if (r->rc == KL_E_OVERLOADED && !lacks_memory) {
         r->rc =
             kl_fail(r->err, KL_E_CONFLICT, "the server is too busy to commit the transaction; retry the transaction");
     } else if (r->rc == KL_E_WRONG_GROUP) {
         r->rc = r->open->idle_since_ns != 0 ? kl__fail_restart(r->err) : r->rc;
-    } else if (r->rc == KL_E_NOT_LEADER ||
+    } else if (r->rc == KL_E_NOT_LEADER || lacks_memory ||
                (r->idempotency != NULL && r->rc != KL_E_CONFLICT && kl_rc_retryable(r->rc))) {
         kl_err_prefix(r->err, "the transaction was not committed and must be retried");
         r->rc = r->err->rc = KL_E_CONFLICT;

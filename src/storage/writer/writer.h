@@ -16,7 +16,6 @@ struct kl_subquery;
 #define KL__WRITER_BOX 8192                /* number of writes that fill a writer's queue; see turns.h */
 #define KL__POOL_BOX 4096                  /* capacity of the query pool's queue */
 #define KL__POOL_SPARE 16 /* extra query threads that run while others wait for object storage or run long queries */
-#define KL__LONG_WRITES_BYTES ((size_t)2 << 30) /* total memory for uncommitted optimistic writes */
 
 struct kl__writer;
 struct kl__streams;
@@ -127,6 +126,8 @@ struct kl__writer {
      * conflicting change to the row fails the transaction. */
     enum kl_rc (*record_locked_row)(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
         const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err);
+    /* KL__PRIVATE only. Charges the transaction's memory before a change is recorded, and fails if it does not fit. */
+    enum kl_rc (*charge_change)(struct kl__writer *w, const struct kl_change *c, struct kl_err *err);
     struct kl__lock *commit_locks; /* KL__PRIVATE only: the row locks that the commit needs; in `drain` */
     size_t n_commit_locks, cap_commit_locks;
     struct kl__batch_locks *locks; /* KL__ON_WRITER only: the row locks; per batch */

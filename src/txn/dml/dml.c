@@ -29,7 +29,6 @@
 #include "txn/dml/work_limit.h"
 
 #define PK_VALUE_BYTES 9
-#define MAX_BATCH_BYTES ((size_t)1 << 30)
 
 static enum kl_rc count_bytes(struct kl__dml *d, size_t bytes) {
     d->bytes += bytes;
@@ -72,6 +71,7 @@ static enum kl_rc prepare_change(struct kl__dml *d, struct kl_change *c) {
     }
     KL_TRY(count_quota(d, c));
     if (d->writer->kind == KL__PRIVATE) {
+        KL_TRY(d->writer->charge_change(d->writer, c, d->err));
         kl_publisher_load(d->writer->publisher, d->writer->cat, d->table);
     }
     return kl_publisher_test(d->writer->publisher, c, &d->writer->drain, &d->cmd->ctx->steps, d->err);
@@ -365,11 +365,6 @@ enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
 enum kl_rc kl__dml_put_row(
     struct kl__dml *d, const struct kl_key *key, struct kl_val *vals, int64_t origin, int64_t prev) {
     struct kl_key k;
-    if (kl_batch_bytes(d->shard->batch) > MAX_BATCH_BYTES) {
-        kl_fail(d->err, KL_E_TOO_LARGE, "the statement writes more than %zu MiB", MAX_BATCH_BYTES >> 20);
-        kl_err_hint(d->err, "Write fewer rows at a time.");
-        return KL_E_TOO_LARGE;
-    }
     if (d->table->n_pk > 0 && prev == 0) {
         KL_TRY(kl__dml_lock(d, d->table, KL_CF_PK, key, KL_LOCK_UPDATE));
     }

@@ -8,6 +8,7 @@
 #include <cmocka.h>
 
 #include "../wait.h"
+#include "base/budget_trusted.h"
 #include "base/self_check.h"
 #include "ddl/ddl.h"
 #include "harness.h"
@@ -292,7 +293,7 @@ static void abandoned_transactions_are_freed(void **state) {
 
 static void reports_memory_limit(void **state) {
     kl_budget_free(H.engine->txn->long_writes);
-    H.engine->txn->long_writes = kl_budget_new((size_t)4 << 20, (size_t)4 << 20);
+    H.engine->txn->long_writes = kl_budget_new_trusted((size_t)4 << 20);
     H.keep_transaction = true;
     h_exec(&H, "root", KL_ROLE_SYSTEM, "BEGIN; INSERT INTO w.t SELECT n, n, n FROM generate_series(1, 100000) AS g(n)",
         &A);

@@ -1,0 +1,172 @@
+/* The memory of a workspace and of its commit. See memory.h. */
+#include "txn/memory.h"
+#include "base/budget_resize.h"
+#include "kv/commit_size.h"
+#include "topic_log/topic_log.h"
+#include "txn/internal.h"
+#include "txn/state.h"
+
+/* Memory for each item, besides its keys and values. */
+#define OP_BYTES 48                                   /* in the array, the hash table and the sorted runs of a batch */
+#define CHANGE_BYTES (sizeof(struct kl_change) + 104) /* with its key's hash, and in the set of replaced versions */
+#define LOCKED_ROW_BYTES (sizeof(struct kl__locked_row) + 192)
+#define COMMITTED_OP_BYTES 96 /* in the writer thread's batches and in a memtable */
+#define MESSAGE_BYTES 256     /* the key, header and column names of a topic's message */
+/* The number of copies that a commit makes: in the writer thread's batch, in the concatenation of several batches or
+ * the remainder of a large one, in RocksDB's write batch, and in a memtable. A cluster adds the entry of its log. */
+#define COMMIT_COPIES 4
+
+#define UNCHARGED_BYTES ((size_t)32 << 10) /* the size of the changes after which the charge is updated */
+#define PROBE_BYTES ((size_t)4 << 20)      /* the growth after which the memory of the whole process is checked */
+#define BATCH_BYTES_MAX ((size_t)3 << 30)  /* a batch has 32-bit offsets, and the commit adds to it */
+
+/* ---- errors ---- */
+
+static const char FEWER_ROWS[] = "Change fewer rows in one transaction, or give the server more memory.";
+
+/* Completes the error `rc` and returns it. The mark keeps COPY from skipping the current row as an invalid one. */
+static enum kl_rc with_hint(enum kl_rc rc, const char *hint, struct kl_err *err) {
+    kl_err_hint(err, "%s", hint);
+    kl_err_set_mark(err, KL_MARK_MEMORY);
+    return rc;
+}
+
+struct kl_budget *kl__workspace_budget(const struct kl_engine *e, bool is_limited) {
+    return is_limited && e->options.budget != NULL ? e->options.budget : e->txn->long_writes;
+}
+
+/* Sets the error for a transaction that has failed to hold `needed` bytes of the write budget. */
+static enum kl_rc fail_budget(const struct kl_charge *c, size_t needed, struct kl_err *err) {
+    const size_t limit = kl_charge_limit(c);
+
+    /* The account's small transactions must not make one that is too large look retryable. */
+    if (needed > limit / 8 * 7) {
+        kl_fail(err, KL_E_TOO_LARGE,
+            "the transaction's changes exceed the memory available for uncommitted changes, which is %zu MiB",
+            limit >> 20);
+        return with_hint(KL_E_TOO_LARGE, FEWER_ROWS, err);
+    }
+    kl_fail(err, KL_E_OVERLOADED,
+        "concurrent transactions exceed the memory available for uncommitted changes, which is %zu MiB", limit >> 20);
+    return with_hint(KL_E_OVERLOADED, "Try again when they have ended, or change fewer rows in one transaction.", err);
+}
+
+enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, struct kl_err *err) {
+    const struct kl_charge *c = ws->writer.drain.charge;
+    if (rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0) {
+        return rc;
+    }
+    if (c->budget != ws->engine->options.budget) {
+        return fail_budget(c, c->refused, err);
+    }
+    return with_hint(kl_charge_error(c, err), "Change fewer rows in one transaction.", err);
+}
+
+/* Fails if the process cannot grow by `bytes`. The budgets do not ensure that if settings have raised them, or if a
+ * limit counts memory that is only reserved. The error is not retryable, so that background work makes smaller
+ * batches. */
+static enum kl_rc check_process(size_t bytes, struct kl_err *err) {
+    if (kl_process_may_grow(bytes)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_TOO_LARGE, "the transaction's changes exceed the server's free memory");
+    return with_hint(KL_E_TOO_LARGE, FEWER_ROWS, err);
+}
+
+/* ---- the changes ---- */
+
+static struct kl_commit_size total_size(const struct kl__workspace *ws) {
+    struct kl_commit_size sum = {.bytes = kl__workspace_bytes(ws)};
+    for (size_t i = 0; i < ws->writer.n_own; i++) {
+        sum.n_ops += kl_batch_count(ws->shards[i].batch);
+    }
+    return sum;
+}
+
+enum kl_rc kl__workspace_charge(struct kl__workspace *ws, struct kl_err *err) {
+    struct kl__txn_memory *m = &ws->memory;
+    struct kl_charge *c = ws->writer.drain.charge;
+    const struct kl_commit_size size = total_size(ws);
+    m->uncharged_bytes = 0;
+    if (size.bytes > BATCH_BYTES_MAX) {
+        kl_fail(err, KL_E_TOO_LARGE, "the transaction writes more than %zu MiB", BATCH_BYTES_MAX >> 20);
+        return with_hint(KL_E_TOO_LARGE, "Change fewer rows in one transaction.", err);
+    }
+
+    /* The charge never shrinks, because a rollback to a savepoint frees none of this memory. */
+    const size_t own_bytes = size.bytes - KL_MIN(size.bytes, (size_t)ws->shared_charge.bytes);
+    const size_t bytes =
+        own_bytes + size.n_ops * OP_BYTES + ws->writer.n_changes * CHANGE_BYTES + ws->n_locked_rows * LOCKED_ROW_BYTES;
+    if (c == NULL || bytes <= m->charged_bytes) {
+        return KL_OK;
+    }
+    if (bytes >= m->probed_bytes + PROBE_BYTES) {
+        KL_TRY(check_process(size.bytes, err)); /* the batch doubles when it is full */
+        m->probed_bytes = bytes;
+    }
+    if (!kl_charge_add(c, bytes - m->charged_bytes)) {
+        return kl__workspace_error(ws, KL_E_TOO_LARGE, err);
+    }
+    m->charged_bytes = bytes;
+    return KL_OK;
+}
+
+enum kl_rc kl__txn_charge_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err) {
+    KL_ASSERT(w->kind == KL__PRIVATE);
+    struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
+    ws->memory.uncharged_bytes += CHANGE_BYTES + c->new_row.len + c->old_row.len;
+    return ws->memory.uncharged_bytes >= UNCHARGED_BYTES ? kl__workspace_charge(ws, err) : KL_OK;
+}
+
+/* ---- the commit ---- */
+
+/* Sets the size of the reservation for the commit. */
+static enum kl_rc reserve(struct kl__workspace *ws, size_t bytes, struct kl_err *err) {
+    const struct kl_charge *changes = ws->writer.drain.charge;
+    struct kl_charge *c = &ws->memory.commit;
+    if (changes == NULL) {
+        return KL_OK;
+    }
+    if (c->budget == NULL) {
+        kl_charge_begin(c, ws->engine->txn->long_writes, changes->user);
+    }
+    if (!kl_charge_resize(c, bytes)) {
+        return fail_budget(c, bytes + (changes->budget == c->budget ? changes->taken : 0), err);
+    }
+    return bytes >= PROBE_BYTES ? check_process(bytes, err) : KL_OK;
+}
+
+enum kl_rc kl__txn_charge_sort(struct kl__workspace *ws, struct kl_err *err) {
+    size_t most = 0; /* the batches are sorted one at a time */
+    for (size_t i = 0; i < ws->writer.n_own; i++) {
+        const struct kl_batch *b = ws->shards[i].batch;
+        most = KL_MAX(most, kl_batch_bytes(b) + kl_batch_count(b) * OP_BYTES);
+    }
+    KL_TRY(kl__workspace_charge(ws, err));
+    return reserve(ws, most, err);
+}
+
+/* Reserves the memory for committing these operations through the memtables, and for the changes and their messages. */
+static enum kl_rc reserve_commit(struct kl__workspace *ws, struct kl_commit_size size, struct kl_err *err) {
+    const struct kl__writer *w = &ws->writer;
+    size.bytes += kl_publisher_bytes(w->publisher);
+    for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
+        if (kl_publisher_wants(w->publisher, c->table->id)) {
+            size.bytes += MESSAGE_BYTES + c->new_row.len + c->old_row.len;
+        }
+    }
+    const size_t copies = COMMIT_COPIES + (ws->engine->cluster != NULL);
+    return reserve(ws, copies * size.bytes + size.n_ops * COMMITTED_OP_BYTES + w->n_changes * sizeof(*w->changes), err);
+}
+
+enum kl_rc kl__txn_charge_commit(struct kl__workspace *ws, struct kl_err *err) {
+    struct kl_commit_size size = {0};
+    for (size_t i = 0; i < ws->writer.n_own; i++) {
+        kl_batch_add_commit_size(ws->shards[i].batch, &size);
+    }
+    return reserve_commit(ws, size, err);
+}
+
+enum kl_rc kl__txn_charge_commit_without_files(struct kl__workspace *ws, struct kl_err *err) {
+    return reserve_commit(ws, total_size(ws), err);
+}
