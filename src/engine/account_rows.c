@@ -6,6 +6,7 @@
 #include "base/fault.h"
 #include "base/json.h"
 #include "ddl/change.h"
+#include "engine/cascade.h"
 #include "engine/request_runner.h"
 #include "modules/state.h"
 #include "request/account_request.h"
@@ -15,6 +16,7 @@
 #include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
+#include "txn/dml/erasure_hooks.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -545,14 +547,67 @@ static enum kl_rc add_nothing(struct kl__account_hook *hook, struct kl__writer *
     return KL_OK;
 }
 
-/* Implements kl__account_row_ops.erase. */
-static enum kl_rc erase(struct kl_engine *e, const struct kl__erasure_statement *s, struct kl_err *err) {
+static enum kl_rc run_erasure(struct kl_engine *e, const struct kl__erasure_statement *s, struct kl_err *err) {
     struct kl__account_hook hook = {.apply = add_nothing, .skips_triggers = s->skips_triggers, .erasure = s->hooks};
     const struct kl_exec_part part = {s->sql, s->params, s->n_params};
     struct kl_exec x = {.parts = &part, .n_parts = 1, .sets_timeout = true, .timeout_ms = ERASURE_TIMEOUT_MS};
     kl__account_request_init(&x, &hook);
     x.session.role = s->role;
     return kl__request_run_blocking(e, &x, err);
+}
+
+/* An erasure's cascade that runs in batches. Its hooks restrict each batch as if a cascade had reached it. */
+struct erasure_cascade {
+    struct kl__cascade cascade;
+    struct kl__erasure_hooks hooks;
+    const struct kl__erasure_statement *statement;
+    const struct kl_reference *reference; /* of the current batch */
+};
+
+static enum kl_rc check_cascade(
+    struct kl__erasure_hooks *h, const struct kl_reference *r, const struct kl_row_view *row, struct kl_err *err) {
+    struct kl__erasure_hooks *outer = KL_CONTAINER_OF(h, struct erasure_cascade, hooks)->statement->hooks;
+    return outer->check_cascade(outer, r, row, err);
+}
+
+static enum kl_rc on_change(
+    struct kl__erasure_hooks *h, const struct kl_change *c, struct kl_batch *batch, struct kl_err *err) {
+    const struct erasure_cascade *x = KL_CONTAINER_OF(h, struct erasure_cascade, hooks);
+    if (c->op == KL_CHANGE_DELETE && c->table->id == x->reference->child->id) {
+        struct kl_row_view row;
+        KL_TRY(kl_table_open_row(c->table, c->old_row, c->prev_seq, &row));
+        KL_TRY(check_cascade(h, x->reference, &row, err));
+    }
+    return x->statement->hooks->on_change(x->statement->hooks, c, batch, err);
+}
+
+static bool on_blocked(struct kl__erasure_hooks *h, int64_t seq, const struct kl_err *reason) { return false; }
+
+static enum kl_rc write_children(
+    struct kl__cascade *c, const struct kl_reference *r, struct kl_slice sql, struct kl_err *err) {
+    struct erasure_cascade *x = KL_CONTAINER_OF(c, struct erasure_cascade, cascade);
+    const struct kl__erasure_statement s = {
+        .sql = sql, .hooks = &x->hooks, .role = x->statement->role, .skips_triggers = x->statement->skips_triggers};
+    x->reference = r;
+    return run_erasure(c->engine, &s, err);
+}
+
+/* Implements kl__account_row_ops.erase. */
+static enum kl_rc erase(struct kl_engine *e, const struct kl__erasure_statement *s, struct kl_err *err) {
+    if (s->cascades_from == NULL) {
+        return run_erasure(e, s, err);
+    }
+    const struct kl_session session = {.user = KL_S("root"),
+        .role = s->role,
+        .in_definer = true,
+        .ns = KL_S("default"),
+        .request_id = KL_S("erasure")};
+    struct erasure_cascade x = {
+        .cascade = {.engine = e, .session = session, .is_erasure = true, .write = write_children},
+        .hooks = {on_change, check_cascade, on_blocked},
+        .statement = s};
+    const struct kl_exec_part where = {s->condition, s->params, s->n_params};
+    return kl__cascade_in_batches(&x.cascade, s->cascades_from, &where, err);
 }
 
 /* Implements kl__account_row_ops.drop. */

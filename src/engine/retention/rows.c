@@ -2,10 +2,12 @@
  * for the scheduling.
  *
  * A query reads a batch of due rows from the index, and a DELETE removes them. That statement repeats the condition, so
- * a row that was updated in the meantime survives. If it fails, bisection finds the rows that cause the error.
+ * a row that was updated in the meantime survives. If it fails, bisection finds the rows that cause the error. The
+ * cascade of a single row that is too large for one transaction runs in batches first (cascade.h).
  *
  * The session names the partition, but has no caller: it has the rights of SECURITY DEFINER, and no quotas. */
 #include "catalog/retain/retain.h"
+#include "engine/cascade.h"
 #include "engine/request_runner.h"
 #include "engine/retention/internal.h"
 #include "modules/retention/pauses.h"
@@ -81,6 +83,8 @@ struct deletion {
     const struct kl_column *column;
     int64_t cutoff, until_ms;
     struct kl_exec exec;
+    struct kl__cascade cascade;
+    int64_t cascade_until_ms;
     struct kl_sink sink;
     /* the result of the last query */
     const struct kl_map *excluded; /* rows that it omits, or NULL */
@@ -118,17 +122,21 @@ static enum kl_rc check_deletion(struct kl_exec *exec, uint64_t n_rows, struct k
     return has_changed(x) ? kl_fail(err, KL_E_EXEC, "table %s was altered", x->table->qualified.ptr) : KL_OK;
 }
 
-/* Runs x->exec in the partition. Returns KL_E_STALE_PLAN if the table has changed since the run began. */
-static enum kl_rc run_request(struct deletion *x, const struct kl_exec_part *part, struct kl_err *err) {
+static struct kl_session session_of(const struct deletion *x) {
     const bool is_shared = kl_table_is_shared(x->table);
     const enum kl_role role = is_shared ? KL_ROLE_ANONYMOUS : KL_ROLE_USER; /* an anonymous session has no partition */
-    x->exec.session = (struct kl_session){.user = is_shared ? KL_S("root") : x->work->scope.user,
+    return (struct kl_session){.user = is_shared ? KL_S("root") : x->work->scope.user,
         .role = kl_table_is_for_admins(x->table) ? KL_ROLE_DBA : role,
         .in_definer = true,
         .cause = KL_CAUSE_RETENTION,
         .ns = KL_S("default"),
         .request_id = KL_S("retention"),
         .reason = KL_S("retention")};
+}
+
+/* Runs x->exec in the partition. Returns KL_E_STALE_PLAN if the table has changed since the run began. */
+static enum kl_rc run_request(struct deletion *x, const struct kl_exec_part *part, struct kl_err *err) {
+    x->exec.session = session_of(x);
     x->exec.parts = part;
     x->exec.n_parts = 1;
     x->exec.sets_timeout = true;
@@ -201,6 +209,26 @@ static enum kl_rc run_delete(
         .timeout_ms = n > 1 ? BATCH_TIMEOUT_MS : ROW_TIMEOUT_MS};
     x->n_deleted = 0;
     return run_request(x, &(struct kl_exec_part){kl_buf_view(&sql), params, KL_LEN(params)}, err);
+}
+
+/* Implements kl__cascade.write. Returns KL_E_END if the deletions must pause, after which the next run continues. */
+static enum kl_rc write_children(
+    struct kl__cascade *c, const struct kl_reference *r, struct kl_slice sql, struct kl_err *err) {
+    struct deletion *x = KL_CONTAINER_OF(c, struct deletion, cascade);
+    if (*x->work->stop || is_held(c->engine, x->table) || kl_clock_mono_ms() >= x->cascade_until_ms) {
+        return KL_E_END;
+    }
+    x->exec = (struct kl_exec){.transaction = true, .check_row_count = check_deletion, .timeout_ms = ROW_TIMEOUT_MS};
+    return run_request(x, &(struct kl_exec_part){.sql = sql}, err);
+}
+
+/* Deletes a found row whose cascade is too large for one transaction. */
+static enum kl_rc delete_in_batches(struct deletion *x, const struct found_row *row, struct kl_err *err) {
+    const struct kl_val seq = kl_val_i64(row->seq);
+    x->cascade = (struct kl__cascade){.engine = x->work->engine, .session = session_of(x), .write = write_children};
+    x->cascade_until_ms = kl_clock_mono_ms() + ROW_TIMEOUT_MS;
+    KL_TRY(kl__cascade_in_batches(&x->cascade, x->table, &(struct kl_exec_part){KL_S("_seq = $1"), &seq, 1}, err));
+    return run_delete(x, row, 1, false, err);
 }
 
 /* ---- passes ---- */
@@ -288,8 +316,11 @@ static enum kl_rc delete_rows(
     struct deletion *x, const struct found_row *rows, size_t n, bool is_whole_range, struct kl_err *err) {
     struct kl__retention_pass *pass = x->pass;
     const int64_t begun_ms = kl_clock_mono_ms();
-    const enum kl_rc rc = run_delete(x, rows, n, is_whole_range, err);
-    if (rc != KL_OK && is_general(rc)) {
+    enum kl_rc rc = run_delete(x, rows, n, is_whole_range, err);
+    if (rc == KL_E_TOO_LARGE && n == 1) {
+        rc = delete_in_batches(x, rows, err);
+    }
+    if (rc == KL_E_END || (rc != KL_OK && is_general(rc))) {
         return rc;
     }
     const size_t n_left = rc == KL_OK ? n - KL_MIN(x->n_deleted, (uint64_t)n) : n;

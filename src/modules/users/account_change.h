@@ -81,6 +81,10 @@ struct kl__erasure_statement {
     struct kl__erasure_hooks *hooks;
     enum kl_role role; /* anonymous, unless the table is closed even to SECURITY DEFINER code */
     bool skips_triggers;
+    /* If this table is not NULL, the statement is not run. Instead, the ON DELETE actions of the table's rows that
+     * match `condition` run in batches (engine/cascade.h). */
+    const struct kl_table *cascades_from;
+    struct kl_slice condition;
 };
 
 /* The operations that run SQL, which a higher layer provides. */

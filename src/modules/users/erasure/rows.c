@@ -9,6 +9,9 @@
  * A row that a constraint, a trigger or the guard blocks is skipped. One deletion can unblock another, so the rounds
  * repeat until nothing changes. The nullable columns of the remaining accounts and profiles are then cleared.
  *
+ * If the cascade of a single row exceeds the memory of a transaction, it runs in batches. For the account, that happens
+ * only after step 3 has not made it small enough.
+ *
  * After a restore, the other tables already reflect the erasure. No deletion then cascades to their unowned rows, and a
  * statement whose triggers would write to them runs without triggers.
  *
@@ -50,6 +53,7 @@ struct erasing {
     struct kl__shared_erasure *erasure;
     struct kl__ownership ownership;
     struct kl__workspace *preview; /* the transaction of a preview, or NULL */
+    bool splits_accounts;          /* an earlier round has failed to delete an account because of its size */
     /* the current round */
     uint64_t n_found;
     bool has_changed, has_skipped;
@@ -209,8 +213,9 @@ static bool is_blocked(const struct erasing *x, int64_t seq) {
     return kl_map_get(&x->blocked, kl_slice(&seq, sizeof(seq))) != NULL;
 }
 
-/* Prints the statement for the found rows seqs[0..n), and for later versions up to `last_seq`. */
-static void print_statement(
+/* Prints the statement for the found rows seqs[0..n), and for later versions up to `last_seq`. Returns the position of
+ * its condition. */
+static size_t print_statement(
     const struct erasing *x, const int64_t *seqs, size_t n, int64_t last_seq, struct kl_buf *sql) {
     const struct kl_table *t = x->table;
     kl_buf_puts(sql, x->assignments.len > 0 ? "UPDATE " : "DELETE FROM ");
@@ -218,8 +223,10 @@ static void print_statement(
     kl_buf_putc(sql, '.');
     kl_name_to_sql(kl_slice_str(t->name), sql);
     kl_buf_slice(sql, kl_buf_view(&x->assignments));
+    kl_buf_puts(sql, " WHERE ");
+    const size_t condition_at = sql->len;
     for (size_t i = 0; i < x->link->n_cols; i++) {
-        kl_buf_puts(sql, i == 0 ? " WHERE (" : " AND ");
+        kl_buf_puts(sql, i == 0 ? "(" : " AND ");
         kl_name_to_sql(kl_slice_str(t->cols[x->link->cols[i]].name), sql);
         kl_buf_printf(sql, " = $%zu", i + 1);
     }
@@ -245,6 +252,16 @@ static void print_statement(
         kl_buf_puts(sql, "::text IS DISTINCT FROM ");
         kl_text_to_sql(x->erasure->names[x->user], sql);
     }
+    return condition_at;
+}
+
+/* Commits a DELETE that was too large, after running its cascade in batches. */
+static enum kl_rc delete_in_batches(struct erasing *x, const struct kl__erasure_statement *s, struct kl_err *err) {
+    struct kl_engine *e = x->erasure->engine;
+    struct kl__erasure_statement actions = *s;
+    actions.cascades_from = x->table;
+    KL_TRY(e->modules->account_rows->erase(e, &actions, err));
+    return e->modules->account_rows->erase(e, s, err);
 }
 
 /* Commits or previews one statement. The arguments are those of print_statement. */
@@ -253,7 +270,7 @@ static enum kl_rc run_statement(
     struct kl_engine *e = x->erasure->engine;
     kl_auto_buf sql = {0};
     KL_TRY(kl_deadline_check(&x->erasure->until, err));
-    print_statement(x, seqs, n, last_seq, &sql);
+    const size_t condition_at = print_statement(x, seqs, n, last_seq, &sql);
     KL_ASSERT(!sql.failed); /* a truncated condition would select other rows */
 
     struct kl__erasure_statement s = {.sql = kl_buf_view(&sql),
@@ -261,7 +278,8 @@ static enum kl_rc run_statement(
         .n_params = x->link->n_cols,
         .hooks = &x->hooks,
         .role = kl_table_is_for_admins(x->table) ? KL_ROLE_DBA : KL_ROLE_ANONYMOUS,
-        .skips_triggers = x->skips_triggers};
+        .skips_triggers = x->skips_triggers,
+        .condition = kl_slice_from(kl_buf_view(&sql), condition_at)};
     x->has_written = x->leaves_restore = false;
     const int64_t start_ms = kl_clock_mono_ms();
     enum kl_rc rc = x->preview != NULL ? preview_statement(x, &s, err) : e->modules->account_rows->erase(e, &s, err);
@@ -269,6 +287,10 @@ static enum kl_rc run_statement(
         s.skips_triggers = x->skips_triggers = true;
         rc = e->modules->account_rows->erase(e, &s, err);
         x->skips_triggers = false;
+    }
+    if (rc == KL_E_TOO_LARGE && n == 1 && x->preview == NULL && x->assignments.len == 0 &&
+        (x->splits_accounts || !kl_table_has_accounts(x->table))) {
+        rc = delete_in_batches(x, &s, err);
     }
     if (rc == KL_E_TIMEOUT) {
         x->erasure->timed_out_ms += kl_clock_mono_ms() - start_ms;
@@ -471,7 +493,7 @@ static enum kl_rc delete_accounts(struct erasing *x, bool *ret_needs_actions, st
         return KL_OK;
     }
     KL_TRY(find_rows(x, t, kl__links_of(&x->ownership, t)->identity, err));
-    bool lacks_row = false;
+    bool lacks_row = false, is_too_large = false;
     for (x->user = 0; x->user < (int)x->erasure->n_users; x->user++) {
         struct kl__erased_user *u = &x->erasure->users[x->user];
         u->has_account_row = x->found[x->user].n > 0;
@@ -481,6 +503,7 @@ static enum kl_rc delete_accounts(struct erasing *x, bool *ret_needs_actions, st
             x->is_guarded = u->is_blocked;
             write_found(x);
             u->has_account_row = x->failure != KL_OK;
+            is_too_large |= x->failure == KL_E_TOO_LARGE;
             if (x->failure != KL_OK && x->failure != KL_E_TOO_LARGE && !u->is_blocked) {
                 KL_TRY(mark_blocked(x, err));
             }
@@ -489,6 +512,10 @@ static enum kl_rc delete_accounts(struct erasing *x, bool *ret_needs_actions, st
         bool remains = !u->was_deleted && kl_account_id_is_uuid(x->erasure->names[x->user]);
         *ret_needs_actions |= remains;
         lacks_row |= remains && !u->has_account_row;
+    }
+
+    if (is_too_large && !x->splits_accounts) {
+        x->splits_accounts = x->has_changed = true; /* causes another round */
     }
 
     for (size_t at = 0; lacks_row && (t = next_table(x, &at)) != NULL;) {
