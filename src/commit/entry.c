@@ -13,6 +13,7 @@
  * shard's state is stored in the section header, not as an operation. */
 #include "commit/filter.h"
 #include "commit/internal.h"
+#include "kv/batch_memory.h"
 
 #define VERSION 1
 #define HEAD_BYTES 30
@@ -238,7 +239,8 @@ static void apply_op(struct kl_batch *b, const struct kl_op *op, struct kl_slice
 enum kl_rc kl_entry_apply(const struct kl_entry *e, const struct kl_op *op, struct kl_batch *b, struct kl_err *err) {
     struct kl_key key, to;
     if (!has_prefix(op->cf)) {
-        if (op->kind == KL_OP_RANGE && op->value.len > 0 && kl_slice_cmp(op->key, op->value) > 0) {
+        bool is_reversed = op->kind == KL_OP_RANGE && op->value.len > 0 && kl_slice_cmp(op->key, op->value) > 0;
+        if (is_reversed || op->key.len >> KL_BATCH_KEY_BITS != 0) {
             return fail_corrupt(err);
         }
         apply_op(b, op, op->key, op->value);

@@ -13,6 +13,9 @@
  * Operations enter the hash table only at the next lookup, because a long INSERT may never do one. They are sorted only
  * for iterators (batch_cursor.c).
  *
+ * A transaction's batch is copied by its commit, so its buffer need not be a valid write batch. A borrowed value
+ * (batch_memory.h) is replaced with a pointer there, and kl_batch_sort reorders only the array.
+ *
  * A copy is a position in its source, whose buffers and indexes it shares. While a source has copies, it keeps the
  * buffers that it outgrows, so their iterators stay valid.
  *
@@ -20,6 +23,7 @@
  * commands that are admitted to it. */
 #include "kv/batch_brief.h"
 #include "kv/batch_cursor.h"
+#include "kv/batch_memory.h"
 #include "kv/batch_parts.h"
 #include "kv/internal.h"
 #include "kv/marker.h"
@@ -34,6 +38,7 @@
  * a permanent batch. */
 #define KEEP_BYTES ((size_t)32 << 10)
 #define KEEP_OPS 1024
+#define FIRST_HEADS 64
 /* Space for the records that a commit adds, so that they do not move a large batch. */
 #define SPARE_BYTES 512
 #define SPARE_OPS 8
@@ -41,9 +46,15 @@
 #define RUN_OPS 128
 #define RUN_SCANS 32
 #define BRIEF_OPS 2048 /* number of operations that an iterator over a brief batch may scan or sort */
+/* From these sizes on, the buffers and the hash table grow in smaller steps. */
+#define LARGE_BUFFER_BYTES ((size_t)4 << 20)
+#define MANY_HEADS ((size_t)1 << 16)
+#define INDEX_BYTES 8 /* for each operation, in the hash table or in the arrays of kl_batch_sort, which replace it */
+
+static_assert(KL_CF_COUNT < 16 && sizeof(struct kl_batch__op) == 20);
 
 struct save_point {
-    size_t n_ops, len;
+    size_t n_ops, len, bytes;
     size_t times; /* number of save points set at this position with no write in between */
 };
 
@@ -52,6 +63,8 @@ struct kl_batch {
     struct kl_snapshot *snap; /* snapshot that reads fall back to, or NULL for the latest state */
     char *rep;
     size_t len, cap;
+    size_t bytes;     /* the size in RocksDB's format, which equals `len` unless is_indirect is set */
+    bool is_indirect; /* the batch has been sorted, or has borrowed a value, since it was cleared */
     struct kl_batch__op *ops;
     size_t n_ops, cap_ops;
     uint32_t *heads; /* for each bucket, 1 + index of its newest operation, or 0 if it is empty */
@@ -67,7 +80,7 @@ struct kl_batch {
     struct kl_batch *source;   /* for a copy, the batch that owns `rep` and `ops`; otherwise NULL */
     size_t n_copies, n_copied; /* the copies of this batch, and the number of operations in the oldest one */
     void **retired;            /* earlier values of `rep` and `ops`, which copies may use */
-    size_t n_retired, cap_retired;
+    size_t n_retired, cap_retired, retired_bytes;
     /* Run i has the operations from run_starts[i] up to run_starts[i + 1]. That part of `order` lists them by key. */
     uint32_t *order, run_starts[KL_BATCH__RUNS_MAX + 1];
     size_t n_runs, cap_order;
@@ -76,11 +89,11 @@ struct kl_batch {
 };
 
 static void start(struct kl_batch *b) {
-    b->n_heads = 64;
+    b->n_heads = FIRST_HEADS;
     b->heads = kl_xcalloc(b->n_heads, sizeof(*b->heads));
     KL_GROW(b->rep, b->cap, 1024);
     memset(b->rep, 0, KL_BATCH__HEADER);
-    b->len = KL_BATCH__HEADER;
+    b->len = b->bytes = KL_BATCH__HEADER;
 }
 
 struct kl_batch *kl_batch_new(struct kl_kv *s) {
@@ -97,6 +110,8 @@ struct kl_batch *kl_batch_copy(const struct kl_batch *b) {
         .snap = b->snap,
         .rep = b->rep,
         .len = b->len,
+        .bytes = b->bytes,
+        .is_indirect = b->is_indirect,
         .ops = b->ops,
         .n_ops = b->n_ops,
         .range_op = b->range_op,
@@ -114,6 +129,7 @@ void kl_batch_free(struct kl_batch *b) {
         source->n_copies--;
         while (source->n_copies == 0 && source->n_retired > 0) {
             free(source->retired[--source->n_retired]);
+            source->retired_bytes = 0;
         }
         free(b);
     } else if (b != NULL) {
@@ -146,7 +162,7 @@ static void link_op(struct kl_batch *b, size_t i) {
 
 static void grow_heads(struct kl_batch *b, size_t n_ops) {
     while (n_ops > b->n_heads) {
-        b->n_heads *= 4;
+        b->n_heads *= b->n_heads < MANY_HEADS ? 4 : 2;
     }
     free(b->heads);
     b->heads = kl_xcalloc(b->n_heads, sizeof(*b->heads));
@@ -190,6 +206,18 @@ static char *put_varint(char *p, size_t n) {
     return p;
 }
 
+static size_t varint_bytes(uint32_t n) { return n < 0x80 ? 1 : (size_t)(38 - __builtin_clz(n)) / 7; }
+
+/* Returns the place of an operation's value, or of the pointer to a borrowed one. */
+static char *value_slot(const struct kl_batch *b, const struct kl_batch__op *op) {
+    return b->rep + op->key_at + op->key_len + (op->del ? 0 : varint_bytes(op->value_len));
+}
+
+size_t kl_batch__op_bytes(const struct kl_batch__op *op) {
+    /* The kind and the column family need one byte each. */
+    return 2 + varint_bytes(op->key_len) + op->key_len + (op->del ? 0 : varint_bytes(op->value_len) + op->value_len);
+}
+
 static char *put_bytes(struct kl_batch *b, char *p, struct kl_slice s, uint32_t *ret_at) {
     p = put_varint(p, s.len);
     *ret_at = (uint32_t)(p - b->rep);
@@ -213,18 +241,25 @@ static void *grow_buffer(struct kl_batch *b, void *old, size_t used, size_t size
     }
     KL_GROW(b->retired, b->cap_retired, b->n_retired + 1);
     b->retired[b->n_retired++] = old;
+    b->retired_bytes += used;
     return memcpy(kl_xmalloc(size), old, used);
+}
+
+/* Returns the next size of a full buffer. realloc remaps a large one without copying it, so small steps are cheap, and
+ * leave less unused memory for `ulimit -d` to count. A batch with copies keeps each earlier buffer. */
+static size_t next_size(const struct kl_batch *b, size_t size) {
+    return size + (size < LARGE_BUFFER_BYTES || b->n_copies > 0 ? size : size / 4);
 }
 
 /* Makes room for a total of `len` bytes and `n_ops` operations. */
 static inline void reserve(struct kl_batch *b, size_t len, size_t n_ops) {
     KL_ASSERT(b->source == NULL);
     if (len > b->cap) {
-        b->cap = KL_MAX(len, 2 * b->cap);
+        b->cap = KL_MAX(len, next_size(b, b->cap));
         b->rep = grow_buffer(b, b->rep, b->len, b->cap);
     }
     if (n_ops > b->cap_ops) {
-        b->cap_ops = KL_MAX(n_ops, 2 * b->cap_ops + 8);
+        b->cap_ops = KL_MAX(n_ops, next_size(b, b->cap_ops * sizeof(*b->ops)) / sizeof(*b->ops) + 8);
         b->ops = grow_buffer(b, b->ops, b->n_ops * sizeof(*b->ops), b->cap_ops * sizeof(*b->ops));
     }
 }
@@ -237,41 +272,57 @@ void kl_batch_reserve(struct kl_batch *b, size_t n_ops, size_t bytes) {
     link_new(b);
 }
 
-/* Appends an operation and returns it. Reserves value_len bytes for the value, which the caller fills in. A negative
+/* Appends an operation and returns it. Reserves slot_len bytes for the value, which the caller fills in. A negative
  * value_len makes the operation a deletion. */
-static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, int64_t value_len) {
-    size_t max_len = b->len + 1 + (size_t)3 * 5 + key.len + (size_t)KL_MAX(value_len, 0);
-    KL_ASSERT(max_len < UINT32_MAX);
-    kl_meter_add(KL_KV__WRITE_STEPS + max_len - b->len);
-    reserve(b, max_len, b->n_ops + 1);
-    struct kl_batch__op *op = &b->ops[b->n_ops];
-    *op = (struct kl_batch__op){.key_len = (uint32_t)key.len, .cf = (uint8_t)cf, .del = value_len < 0};
-    char *p = b->rep + b->len;
+static inline struct kl_batch__op *add_with_slot(
+    struct kl_batch *b, enum kl_cf cf, struct kl_slice key, int64_t value_len, size_t slot_len) {
+    const size_t max_head = 1 + (size_t)3 * 5 + key.len, stored_len = (size_t)KL_MAX(value_len, 0);
+    KL_ASSERT(KL_MAX(b->len + slot_len, b->bytes + stored_len) + max_head < UINT32_MAX);
+    KL_ASSERT(key.len >> KL_BATCH_KEY_BITS == 0);
+    kl_meter_add(KL_KV__WRITE_STEPS + max_head + stored_len);
+    reserve(b, b->len + max_head + slot_len, b->n_ops + 1);
+
+    uint32_t key_at;
+    char *const first = b->rep + b->len, *p = first;
     *p++ = value_len < 0 ? DELETE : PUT;
     p = put_varint(p, b->store->cf_id[cf]);
-    p = put_bytes(b, p, key, &op->key_at);
-    if (value_len >= 0) {
-        p = put_varint(p, (size_t)value_len);
-        op->value_len = (uint32_t)value_len;
-        op->value_at = (uint32_t)(p - b->rep);
-        p += value_len;
-    }
-    b->len = (size_t)(p - b->rep);
-    b->n_ops++;
+    p = put_bytes(b, p, key, &key_at);
+    p = value_len < 0 ? p : put_varint(p, stored_len);
+    b->len += (size_t)(p - first) + slot_len;
+    b->bytes += (size_t)(p - first) + stored_len;
     note_table(b, cf, key);
+
+    struct kl_batch__op *op = &b->ops[b->n_ops++];
+    *op = (struct kl_batch__op){.key_at = key_at,
+        .value_len = (uint32_t)stored_len,
+        .key_len = (uint32_t)key.len,
+        .cf = cf,
+        .del = value_len < 0};
     return op;
+}
+
+/* Appends an operation whose value is stored in the batch. */
+static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, int64_t value_len) {
+    return add_with_slot(b, cf, key, value_len, (size_t)KL_MAX(value_len, 0));
 }
 
 static void set_value(struct kl_batch *b, const struct kl_batch__op *op, size_t from, struct kl_slice bytes) {
     if (bytes.len > 0) {
-        memcpy(b->rep + op->value_at + from, bytes.ptr, bytes.len);
+        memcpy(value_slot(b, op) + from, bytes.ptr, bytes.len);
     }
 }
 
 void kl_batch_put_seq(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct kl_slice value, unsigned at) {
     struct kl_batch__op *op = add(b, cf, key, (int64_t)value.len);
     set_value(b, op, 0, value);
-    op->at = (uint8_t)at;
+    op->at = at;
+}
+
+void kl_batch_put_borrowed(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct kl_slice value, unsigned at) {
+    struct kl_batch__op *op = add_with_slot(b, cf, key, (int64_t)value.len, sizeof(value.ptr));
+    set_value(b, op, 0, kl_slice(&value.ptr, sizeof(value.ptr)));
+    op->at = at;
+    op->is_borrowed = b->is_indirect = true;
 }
 
 void kl_batch_put(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct kl_slice value) {
@@ -287,6 +338,7 @@ void kl_batch_put_marker(struct kl_batch *b, struct kl_slice key, struct kl_slic
     b->rep[b->len++] = (char)len;
     memcpy(put_bytes(b, b->rep + b->len, key, &key_at), value.ptr, value.len);
     b->len += len;
+    b->bytes += 2 + len;
 }
 
 void kl_batch_del(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) { add(b, cf, key, -1); }
@@ -351,13 +403,13 @@ const struct kl_batch__op *kl_batch__append_op(struct kl_batch *to, const struct
         resolve_seq(to->rep + taken->key_at + taken->key_len, seqs);
     }
     if (op->at & KL_SEQ_IN_VALUE) {
-        resolve_seq(to->rep + taken->value_at + taken->value_len, seqs);
+        resolve_seq(value_slot(to, taken) + taken->value_len, seqs);
     }
     return taken;
 }
 
 void kl_batch_append(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs) {
-    reserve(to, to->len + from->len + SPARE_BYTES, to->n_ops + from->n_ops + SPARE_OPS);
+    reserve(to, to->len + from->bytes + SPARE_BYTES, to->n_ops + from->n_ops + SPARE_OPS);
     for (const struct kl_batch__op *op = from->ops; op < from->ops + from->n_ops; op++) {
         if (op->range) {
             kl_batch_del_range(to, op->cf, kl_batch__key(from, op), kl_batch__value(from, op));
@@ -397,7 +449,8 @@ static void truncate_runs(struct kl_batch *b, size_t n_ops) {
     b->run_starts[b->n_runs] = (uint32_t)n_ops;
 }
 
-static void truncate_batch(struct kl_batch *b, size_t n_ops, size_t len) {
+static void truncate_batch(struct kl_batch *b, const struct save_point *to) {
+    const size_t n_ops = to->n_ops;
     KL_ASSERT(b->n_copies == 0 || n_ops >= b->n_copied);
     truncate_runs(b, n_ops);
     while (b->n_linked > n_ops) { /* the newest operation is always the head of its hash chain */
@@ -405,7 +458,8 @@ static void truncate_batch(struct kl_batch *b, size_t n_ops, size_t len) {
         *head_of(b, op->hash) = op->chain;
     }
     b->n_ops = n_ops;
-    b->len = len;
+    b->len = to->len;
+    b->bytes = to->bytes;
     b->bulk = n_ops > b->bulk_op ? b->bulk : NULL;
 }
 
@@ -413,9 +467,10 @@ void kl_batch_clear(struct kl_batch *b) {
     KL_ASSERT(b->source == NULL && b->n_copies == 0);
     b->n_saves = 0;
     b->n_scans = 0;
+    b->is_indirect = false;
     memset(b->tables, 0, sizeof(b->tables));
     if (b->cap <= KEEP_BYTES && b->n_heads <= KEEP_OPS) {
-        truncate_batch(b, 0, KL_BATCH__HEADER);
+        truncate_batch(b, &(struct save_point){.len = KL_BATCH__HEADER, .bytes = KL_BATCH__HEADER});
         return;
     }
     free(b->rep);
@@ -439,13 +494,13 @@ void kl_batch_save_point(struct kl_batch *b) {
         return;
     }
     KL_GROW(b->saves, b->cap_saves, b->n_saves + 1);
-    b->saves[b->n_saves++] = (struct save_point){b->n_ops, b->len, 1};
+    b->saves[b->n_saves++] = (struct save_point){b->n_ops, b->len, b->bytes, 1};
 }
 
 void kl_batch_rollback(struct kl_batch *b) {
     KL_ASSERT(b->n_saves > 0);
     struct save_point *s = &b->saves[b->n_saves - 1];
-    truncate_batch(b, s->n_ops, s->len);
+    truncate_batch(b, s);
     b->n_saves -= --s->times == 0;
 }
 
@@ -466,9 +521,15 @@ void kl_batch_op(const struct kl_batch *b, size_t i, struct kl_op *ret) {
     ret->kind = op->del ? KL_OP_DELETE : ret->kind;
 }
 
-size_t kl_batch_bytes(const struct kl_batch *b) { return b->len; }
+size_t kl_batch_bytes(const struct kl_batch *b) { return b->bytes; }
+
+size_t kl_batch_memory_bytes(const struct kl_batch *b) {
+    const size_t n_sorted = b->run_starts[b->n_runs];
+    return b->len + b->retired_bytes + b->n_ops * (sizeof(*b->ops) + INDEX_BYTES) + n_sorted * sizeof(*b->order);
+}
 
 struct kl_slice kl_batch__rep(struct kl_batch *b) {
+    KL_ASSERT(!b->is_indirect);
     for (int i = 0; i < 4; i++) {
         b->rep[8 + i] = (char)(b->n_ops >> (8 * i));
     }
@@ -488,7 +549,7 @@ void kl_batch_append_from(struct kl_batch *to, const struct kl_batch *from, size
 }
 
 void kl_batch_remove_first(struct kl_batch *b, size_t n) {
-    KL_ASSERT(b->source == NULL && b->n_copies == 0 && n <= b->n_ops);
+    KL_ASSERT(b->source == NULL && b->n_copies == 0 && !b->is_indirect && n <= b->n_ops);
     if (n == b->n_ops) {
         kl_batch_clear(b);
         return;
@@ -499,13 +560,14 @@ void kl_batch_remove_first(struct kl_batch *b, size_t n) {
     }
 
     const struct kl_batch__op *last = &b->ops[n - 1];
-    uint32_t end = last->del ? last->key_at + last->key_len : last->value_at + last->value_len;
+    uint32_t end = (uint32_t)(value_slot(b, last) - b->rep) + last->value_len;
     uint32_t shift = end - KL_BATCH__HEADER;
     b->range_op = kl_batch__has_range(b) ? b->range_op - n : 0;
     b->bulk_op = b->bulk != NULL ? b->bulk_op - n : 0;
     memmove(b->rep + KL_BATCH__HEADER, b->rep + end, b->len - end);
     memmove(b->ops, b->ops + n, (b->n_ops - n) * sizeof(*b->ops));
     b->len -= shift;
+    b->bytes -= shift;
     b->n_ops -= n;
 
     /* Rebuild the indexes. The linked operations already have their hashes. */
@@ -518,7 +580,6 @@ void kl_batch_remove_first(struct kl_batch *b, size_t n) {
     for (size_t i = 0; i < b->n_ops; i++) {
         struct kl_batch__op *op = &b->ops[i];
         op->key_at -= shift;
-        op->value_at -= op->del ? 0 : shift;
         note_table(b, op->cf, kl_batch__key(b, op));
         if (i < b->n_linked) {
             link_op(b, i);
@@ -527,8 +588,9 @@ void kl_batch_remove_first(struct kl_batch *b, size_t n) {
 }
 
 /* ---- sorting ---- */
-static int by_key(const void *a, const void *b, void *batch) {
-    const struct kl_batch__op *x = *(const struct kl_batch__op *const *)a, *y = *(const struct kl_batch__op *const *)b;
+static int index_by_key(const void *a, const void *b, void *batch) {
+    const struct kl_batch__op *ops = ((const struct kl_batch *)batch)->ops;
+    const struct kl_batch__op *x = &ops[*(const uint32_t *)a], *y = &ops[*(const uint32_t *)b];
     if (x->cf != y->cf) {
         return x->cf < y->cf ? -1 : 1;
     }
@@ -539,70 +601,75 @@ static int by_key(const void *a, const void *b, void *batch) {
     return x < y ? -1 : x > y;
 }
 
-/* Fills order[from..to) with those operations in sorted order. Column families are sorted separately, because most are
- * already in order after a long INSERT. */
-static void sort_families(const struct kl_batch *b, const struct kl_batch__op **order, size_t from, size_t to) {
+/* Fills order[from..to) with the indexes of those operations in sorted order. Column families are sorted separately,
+ * because most are already in order after a long INSERT. */
+static void sort_families(struct kl_batch *b, uint32_t *order, uint32_t from, uint32_t to) {
     for (size_t cf = 0, end = from; end < to; cf++) {
         size_t first = end;
         bool is_sorted = true;
-        for (const struct kl_batch__op *op = b->ops + from; op < b->ops + to; op++) {
-            if (op->cf == cf) {
-                is_sorted = is_sorted && (end == first || by_key(&order[end - 1], &op, (void *)b) < 0);
-                order[end++] = op;
+        for (uint32_t i = from; i < to; i++) {
+            if (b->ops[i].cf == cf) {
+                is_sorted = is_sorted && (end == first || index_by_key(&order[end - 1], &i, b) < 0);
+                order[end++] = i;
             }
         }
         if (!is_sorted) {
-            qsort_r(order + first, end - first, sizeof(*order), by_key, (void *)b);
+            qsort_r(order + first, end - first, sizeof(*order), index_by_key, b);
         }
     }
 }
 
-/* Sorts each run of operations between range deletions separately, so that no operation moves across a range
- * deletion. */
-static void sort_between_ranges(const struct kl_batch *b, const struct kl_batch__op **order) {
-    size_t from = 0;
-    for (size_t i = 0; i <= b->n_ops; i++) {
-        if (i == b->n_ops || order[i]->range) {
+/* Sorts the array of operations. No operation moves across a range deletion. */
+static void sort_ops(struct kl_batch *b) {
+    kl_autofree uint32_t *order = kl_xmalloc((b->n_ops + 1) * sizeof(*order));
+    for (uint32_t i = 0, from = 0; i <= b->n_ops; i++) {
+        if (i == b->n_ops || b->ops[i].range) {
             sort_families(b, order, from, i);
+            order[i] = i;
             from = i + 1;
         }
+    }
+
+    /* Apply the permutation one cycle at a time. */
+    for (uint32_t i = 0; i < b->n_ops; i++) {
+        const struct kl_batch__op first = b->ops[i];
+        uint32_t at = i;
+        while (order[at] != i) {
+            const uint32_t next = order[at];
+            b->ops[at] = b->ops[next];
+            order[at] = at;
+            at = next;
+        }
+        b->ops[at] = first;
+        order[at] = at;
     }
 }
 
 void kl_batch_sort(struct kl_batch *b) {
-    struct kl_batch *sorted = kl_batch_new(b->store), old = *b;
-    const struct kl_batch__op **order = kl_xcalloc(b->n_ops + 1, sizeof(*order));
-    for (size_t i = 0; i < b->n_ops; i++) {
-        order[i] = &b->ops[i];
-    }
-    sort_between_ranges(b, order);
-    reserve(sorted, b->len + SPARE_BYTES, b->n_ops + SPARE_OPS);
-    for (size_t i = 0; i < b->n_ops; i++) {
-        const struct kl_batch__op *op = order[i], *next = order[i + 1];
-        struct kl_slice key = kl_batch__key(b, op), value = kl_batch__value(b, op);
-        bool last = !next || next->range || next->cf != op->cf || !kl_slice_eq(kl_batch__key(b, next), key);
-        if (op->range) {
-            kl_batch_del_range(sorted, op->cf, key, value);
-        } else if (last || op->cf == KL_CF_ROW) {
-            struct kl_batch__op *copy = add(sorted, op->cf, key, op->del ? -1 : (int64_t)value.len);
-            set_value(sorted, copy, 0, value);
-            copy->at = op->at;
+    KL_ASSERT(b->source == NULL && b->n_copies == 0 && b->bulk == NULL);
+    b->is_indirect = true;
+    b->n_saves = b->n_linked = b->n_runs = b->cap_order = b->n_scans = b->range_op = 0;
+    free(b->order);
+    b->order = NULL;
+    b->n_heads = FIRST_HEADS;
+    grow_heads(b, 0);
+    sort_ops(b);
+
+    size_t n = 0;
+    for (const struct kl_batch__op *op = b->ops, *end = op + b->n_ops; op < end; op++) {
+        const bool is_overwritten = op + 1 < end && !op->range && !op[1].range && op[1].cf == op->cf &&
+                                    op->cf != KL_CF_ROW && kl_slice_eq(kl_batch__key(b, op), kl_batch__key(b, op + 1));
+        if (is_overwritten) {
+            b->bytes -= kl_batch__op_bytes(op);
+            continue;
         }
+        b->range_op = op->range && b->range_op == 0 ? n + 1 : b->range_op;
+        b->ops[n++] = *op;
     }
-    free(order);
-    sorted->snap = b->snap;
-    *b = *sorted;
-    *sorted = old;
-    kl_batch_free(sorted);
+    b->n_ops = n;
 }
 
 /* ---- sorted runs ---- */
-static int index_by_key(const void *x, const void *y, void *batch) {
-    const struct kl_batch__op *ops = ((const struct kl_batch *)batch)->ops;
-    const struct kl_batch__op *a = &ops[*(const uint32_t *)x], *b = &ops[*(const uint32_t *)y];
-    return by_key(&a, &b, batch);
-}
-
 /* Returns the number of runs that the next one leaves alone, because they are much longer. */
 static size_t count_long_runs(const struct kl_batch *b) {
     const uint32_t *starts = b->run_starts;
@@ -689,7 +756,11 @@ struct kl_slice kl_batch__key(const struct kl_batch *b, const struct kl_batch__o
 }
 
 struct kl_slice kl_batch__value(const struct kl_batch *b, const struct kl_batch__op *op) {
-    return kl_slice(b->rep + op->value_at, op->value_len);
+    const char *value = value_slot(b, op);
+    if (op->is_borrowed) {
+        memcpy(&value, value, sizeof(value));
+    }
+    return kl_slice(value, op->value_len);
 }
 
 bool kl_batch_has(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) { return find(b, cf, key) != NULL; }

@@ -63,7 +63,7 @@ struct kl_bulk {
     char name[32]; /* key of the commit record in the "default" column family */
     enum state state;
     uint64_t position;            /* log position at or after this commit; set once the commit record is written */
-    struct kl_batch *remainder;   /* the operations that are not written to table files */
+    struct kl_batch *remainder;   /* the operations that are not written to table files; NULL once appended */
     struct kl_crypto_writer file; /* the operations file, which is open while `has_file` is set */
     bool has_file;
     struct kl_batch *piece;        /* operations not yet written to that file; at the end, the amendments */
@@ -384,7 +384,9 @@ void kl_batch_add_commit_size(const struct kl_batch *b, struct kl_commit_size *s
         next = end_of_run(b, op, end);
         if (is_large_run(kl_batch__store(b), op, next)) {
             sum->n_ops -= (size_t)(next - op);
-            sum->bytes -= next[-1].key_at + next[-1].key_len + next[-1].value_len - op->key_at;
+            for (; op < next; op++) {
+                sum->bytes -= kl_batch__op_bytes(op);
+            }
         }
     }
 }
@@ -484,8 +486,10 @@ void kl_bulk_free(struct kl_bulk *b) {
 void kl_batch_append_bulk(struct kl_batch *to, struct kl_bulk *from) {
     /* An empty block of ids, because the _seq values need no renumbering. */
     static const struct kl_snowflake_block none;
-    KL_ASSERT(from->state != WRITING);
+    KL_ASSERT(from->state != WRITING && from->remainder != NULL);
     kl_batch_append(to, from->remainder, &none);
+    kl_batch_free(from->remainder);
+    from->remainder = NULL;
     kl_batch__attach_bulk(to, from, kl_slice_str(from->name));
 }
 

@@ -4,6 +4,7 @@
 #define KL_KV_INTERNAL_H
 
 #include "crypto/keyset.h"
+#include "kv/batch_memory.h"
 #include "kv/corruption.h"
 #include "kv/encryption.h"
 #include "kv/kv.h"
@@ -309,12 +310,15 @@ enum kl_rc kl_kv__recover_bulks(struct kl_kv *s, struct kl_err *err);
 /* ---- batch.c ---- */
 struct kl_batch__op {
     uint32_t hash;
-    uint32_t chain; /* 1 + index of the previous operation in the same hash chain, or 0 if there is none */
-    uint32_t key_at, key_len, value_at, value_len; /* offsets and lengths in the serialized batch */
-    uint8_t cf;
-    bool del;
-    bool range; /* deletes all keys in [key, value) */
-    uint8_t at; /* the parts of the operation that contain a _seq, as flags of enum kl_seq_at */
+    uint32_t chain;  /* 1 + index of the previous operation in the same hash chain, or 0 if there is none */
+    uint32_t key_at; /* offset in the batch's buffer, where the value's length and the value follow the key */
+    uint32_t value_len;
+    uint32_t key_len : KL_BATCH_KEY_BITS;
+    uint32_t cf : 4;
+    uint32_t at : 3; /* the parts of the operation that contain a _seq, as flags of enum kl_seq_at */
+    bool del : 1;
+    bool range : 1;       /* deletes all keys in [key, value) */
+    bool is_borrowed : 1; /* the buffer has a pointer to the value instead of the value */
 };
 /* Returns the store that the batch belongs to. */
 struct kl_kv *kl_batch__store(const struct kl_batch *b);
@@ -326,7 +330,10 @@ struct kl_slice kl_batch__key(const struct kl_batch *b, const struct kl_batch__o
 struct kl_slice kl_batch__value(const struct kl_batch *b, const struct kl_batch__op *op);
 /* Size of the header that precedes the operations in RocksDB's batch format. */
 #define KL_BATCH__HEADER 12
-/* Returns the batch serialized in RocksDB's format. The bytes are valid until the batch changes. */
+/* Returns the size of an operation in RocksDB's format. */
+size_t kl_batch__op_bytes(const struct kl_batch__op *op);
+/* Returns the batch serialized in RocksDB's format. The bytes are valid until the batch changes. The batch must be
+ * unsorted, and have no borrowed values. */
 struct kl_slice kl_batch__rep(struct kl_batch *b);
 /* Returns the snapshot that reads through the batch use, or NULL for the latest state. */
 struct kl_snapshot *kl_batch__snapshot(const struct kl_batch *b);

@@ -324,9 +324,9 @@ void kl_batch_append(struct kl_batch *to, const struct kl_batch *from, const str
 void kl_batch_del_range(struct kl_batch *b, enum kl_cf cf, struct kl_slice from, struct kl_slice to);
 /* Sets a save point, which kl_batch_rollback or kl_batch_release_save_point removes. Save points can be nested. */
 void kl_batch_save_point(struct kl_batch *b);
-/* Sorts the operations by key, which makes committing a large batch much faster, and discards all save points. Only the
- * last operation for each key is kept, except in the row column family, so that a row version that was replaced within
- * the batch still appears in the log. */
+/* Sorts the operations by key, and discards all save points. The batch is then committed through kl_batch_append or
+ * kl_bulk_new, much faster if it is large. Only the last operation for each key is kept, except in the row column
+ * family, so that a row version that was replaced within the batch still appears in the log. */
 void kl_batch_sort(struct kl_batch *b);
 /* Rolls back to the newest save point and removes it. The cost is at most linear in the size of the batch, and zero if
  * nothing was written since the save point. */

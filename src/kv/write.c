@@ -38,13 +38,18 @@ enum kl_rc kl_kv__end_write(struct kl_kv *s, char *error, const char *doing, str
     return rc;
 }
 
-enum kl_rc kl_kv__write(
-    struct kl_kv *s, struct kl_slice rep, const rocksdb_writeoptions_t *options, struct kl_err *err) {
+/* Writes and destroys a batch of RocksDB. */
+static enum kl_rc write_batch(
+    struct kl_kv *s, rocksdb_writebatch_t *wb, const rocksdb_writeoptions_t *options, struct kl_err *err) {
     char *error = NULL;
-    rocksdb_writebatch_t *wb = rocksdb_writebatch_create_from(rep.ptr, rep.len);
     rocksdb_write(s->db, options, wb, &error);
     rocksdb_writebatch_destroy(wb);
     return kl_kv__end_write(s, error, "cannot commit", err);
+}
+
+enum kl_rc kl_kv__write(
+    struct kl_kv *s, struct kl_slice rep, const rocksdb_writeoptions_t *options, struct kl_err *err) {
+    return write_batch(s, rocksdb_writebatch_create_from(rep.ptr, rep.len), options, err);
 }
 
 /* Merges batches by concatenating their operations after a single header. Initializes `out`, which the caller frees
@@ -82,7 +87,9 @@ static enum kl_rc write_merged(struct kl_kv *s, struct kl_batch *const *batches,
     const rocksdb_writeoptions_t *options, struct kl_err *err) {
     kl_auto_buf all = {0};
     KL_TRY(merge(batches, n, &all, err));
-    return kl_kv__write(s, kl_buf_view(&all), options, err);
+    rocksdb_writebatch_t *wb = rocksdb_writebatch_create_from(all.data, all.len);
+    kl_buf_deinit(&all); /* before the memtables make the next copy */
+    return write_batch(s, wb, options, err);
 }
 
 /* Returns the approximate size of the data that the batches will delete. */

@@ -4,6 +4,7 @@
  * Batches with range deletions and provisional sequence numbers (placeholders for the _seq of uncommitted rows) are
  * compared with the same operations applied key by key with final sequence numbers. */
 #include "kv/batch_cursor.h"
+#include "kv/batch_memory.h"
 #include "kv/batch_parts.h"
 #include "kv/internal.h"
 #include "store_test.h"
@@ -569,6 +570,46 @@ static void test_commit_in_parts(void **state) {
     assert_int_equal(kl_batch_get(all, KL_CF_META, KL_S("part b"), &value, &err), KL_E_NOT_FOUND);
 }
 
+/* Checks that borrowed values act like stored ones through a rollback, a sort and an append, but use no memory. */
+static void test_borrowed_values(void **state) {
+    static char values[KEYS][20000];
+    static const size_t lengths[] = {0, 1, 127, 128, 16383, 16384, sizeof(values[0])};
+    struct kl_batch *borrowing = kl_batch_new(store), *storing = kl_batch_new(store);
+    for (int round = 0; round < 3; round++) { /* the later rounds write to sorted batches */
+        for (unsigned n = 0; n < 300; n++) {
+            const unsigned i = (unsigned)below(KEYS), v = (unsigned)below(KEYS);
+            const struct kl_slice value = kl_slice(memset(values[v], (int)v, sizeof(values[v])), lengths[n % 7]);
+            kl_batch_put(storing, family[n % CFS], key_of(i), value);
+            kl_batch_put_borrowed(borrowing, family[n % CFS], key_of(i), value, 0);
+            kl_batch_save_point(borrowing);
+            kl_batch_put_borrowed(borrowing, family[n % CFS], key_of(i), KL_S("rolled back"), 0);
+            kl_batch_rollback(borrowing);
+        }
+        assert_int_equal(kl_batch_bytes(borrowing), kl_batch_bytes(storing));
+        assert_true(kl_batch_memory_bytes(borrowing) < (size_t)50 * 300 * (size_t)(round + 1));
+
+        /* Only one of the batches is sorted, so that the other one is the model. */
+        kl_batch_sort(borrowing);
+        struct kl_batch *appended = kl_batch_new(store);
+        kl_batch_append(appended, borrowing, NULL);
+        assert_int_equal(kl_batch__rep(appended).len, kl_batch_bytes(borrowing));
+        kl_auto_buf want = {0};
+        kl_auto_buf got = {0};
+        for (unsigned n = 0; n < CFS * KEYS; n++) {
+            const enum kl_rc rc = kl_batch_get(storing, family[n % CFS], key_of(n / CFS), &want, NULL);
+            for (int k = 0; k < 2; k++) {
+                assert_int_equal(
+                    kl_batch_get(k ? appended : borrowing, family[n % CFS], key_of(n / CFS), &got, NULL), rc);
+                assert_true(kl_slice_eq(kl_buf_view(&got), kl_buf_view(&want)));
+            }
+        }
+        kl_batch_free(storing);
+        storing = appended;
+    }
+    kl_batch_free(borrowing);
+    kl_batch_free(storing);
+}
+
 int main(void) {
     seed_from_env();
     const char *store_dir = clean_test_dir("batch");
@@ -586,6 +627,7 @@ int main(void) {
         cmocka_unit_test(test_copy_is_a_position),
         cmocka_unit_test(test_runs_change_during_a_walk),
         cmocka_unit_test(test_commit_in_parts),
+        cmocka_unit_test(test_borrowed_values),
     };
     int failures = cmocka_run_group_tests(tests, NULL, NULL);
     kl_batch_free(batch);
