@@ -125,10 +125,9 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     if (ws->writer.journal != NULL) {
         KL_TRY(kl__journal_put_entries(&ws->writer, &ws->shared_charge, err));
     }
-    KL_TRY(kl__txn_charge_sort(ws, err));
+    KL_TRY(kl__workspace_charge(ws, err));
     ws->prepared = true;
     ws->needs_prepare = false;
-    kl__txn_note_replaced(ws);
 
     for (size_t i = 0; i < ws->writer.n_own; i++) {
         if (kl_batch_bytes(ws->shards[i].batch) > SORT_BYTES || kl_batch_is_large(ws->shards[i].batch)) {
@@ -137,6 +136,7 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     }
 
     KL_TRY(kl__txn_charge_commit(ws, err));
+    kl__txn_note_replaced(ws);
 
     /* Validate before writing files, which a conflict would make useless. */
     KL_TRY(validate_until_few(ws, err));
@@ -316,6 +316,9 @@ static void append_operations(struct kl__workspace *ws, bool uses_files) {
             kl_batch_append_bulk(s->batch, ws->bulks[i]);
         } else if (kl_batch_count(own->own[i].batch) > 0) {
             kl_batch_append(s->batch, own->own[i].batch, &ws->seqs);
+            if (own->n_seqs > 0 && kl_batch_bytes(own->own[i].batch) > SORT_BYTES) {
+                kl_batch_clear(own->own[i].batch); /* frees its memory for the copies that the store makes */
+            }
         } else {
             continue; /* a shard without changes keeps its last _seq */
         }
@@ -361,6 +364,12 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     struct kl__writer *own = &ws->writer;
     KL_ASSERT_ON_WRITER(w);
     KL_ASSERT(ws->prepared && w->kind == KL__ON_WRITER);
+
+    /* An attempt that has assigned the _seq values has also renumbered the rows and consumed the batches. */
+    if (ws->seqs.n > 0) {
+        return kl_fail(
+            err, KL_E_CONFLICT, "could not serialize access: the commit was rolled back; retry the transaction");
+    }
 
     /* This thread owns the command's shards, or has paused their writers, so no other write can come between this
      * validation and append_operations. */

@@ -75,7 +75,7 @@ struct kl__locked_row {
 struct kl__txn_memory {
     size_t charged_bytes;    /* the part of the transaction's charge that is for its batches and arrays */
     size_t uncharged_bytes;  /* approximate size of the changes since that was updated */
-    size_t probed_bytes;     /* charged_bytes when the memory of the process was last checked */
+    size_t probed_bytes;     /* that and the size of the rows when the memory of the process was last checked */
     struct kl_charge commit; /* the reservation for the commit */
 };
 
@@ -120,8 +120,7 @@ struct kl__workspace {
     size_t indexed_items, indexed_bytes; /* the size at the last kl__workspace_reserve, less any rollbacks */
     bool is_stale;                       /* see kl__workspace_require_fresh */
     bool needs_prepare;                  /* see kl__workspace_needs_prepare */
-    /* The bytes of the batches that count toward the budget of long writes instead of the transaction's: the new rows
-     * of a large change (dml/tombstone.h), and the history entries. */
+    /* The bytes of the history entries, which count toward the budget of long writes instead of the transaction's. */
     struct kl_charge shared_charge;
     bool prepared;                  /* true if nothing has been written since kl__workspace_prepare */
     struct kl_snowflake_block seqs; /* final _seq values of the transaction's rows; n is 0 before the commit */

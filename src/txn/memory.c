@@ -1,20 +1,21 @@
 /* The memory of a workspace and of its commit. See memory.h. */
 #include "txn/memory.h"
 #include "base/budget_resize.h"
+#include "kv/batch_memory.h"
 #include "kv/commit_size.h"
 #include "topic_log/topic_log.h"
 #include "txn/internal.h"
 #include "txn/state.h"
 
 /* Memory for each item, besides its keys and values. */
-#define OP_BYTES 48                                   /* in the array, the hash table and the sorted runs of a batch */
 #define CHANGE_BYTES (sizeof(struct kl_change) + 104) /* with its key's hash, and in the set of replaced versions */
 #define LOCKED_ROW_BYTES (sizeof(struct kl__locked_row) + 192)
 #define COMMITTED_OP_BYTES 96 /* in the writer thread's batches and in a memtable */
 #define MESSAGE_BYTES 256     /* the key, header and column names of a topic's message */
-/* The number of copies that a commit makes: in the writer thread's batch, in the concatenation of several batches or
- * the remainder of a large one, in RocksDB's write batch, and in a memtable. A cluster adds the entry of its log. */
-#define COMMIT_COPIES 4
+/* The number of copies that a commit holds at once: in the writer thread's batch, in RocksDB's write batch, and in a
+ * memtable. The concatenation of several batches and the remainder of a large one are freed before the last of these.
+ * A cluster adds the entry of its log. */
+#define COMMIT_COPIES 3
 
 #define UNCHARGED_BYTES ((size_t)32 << 10) /* the size of the changes after which the charge is updated */
 #define PROBE_BYTES ((size_t)4 << 20)      /* the growth after which the memory of the whole process is checked */
@@ -86,23 +87,28 @@ static struct kl_commit_size total_size(const struct kl__workspace *ws) {
 enum kl_rc kl__workspace_charge(struct kl__workspace *ws, struct kl_err *err) {
     struct kl__txn_memory *m = &ws->memory;
     struct kl_charge *c = ws->writer.drain.charge;
-    const struct kl_commit_size size = total_size(ws);
+    const struct kl__writer *w = &ws->writer;
     m->uncharged_bytes = 0;
-    if (size.bytes > BATCH_BYTES_MAX) {
+    if (kl__workspace_bytes(ws) > BATCH_BYTES_MAX) {
         kl_fail(err, KL_E_TOO_LARGE, "the transaction writes more than %zu MiB", BATCH_BYTES_MAX >> 20);
         return with_hint(KL_E_TOO_LARGE, "Change fewer rows in one transaction.", err);
     }
 
     /* The charge never shrinks, because a rollback to a savepoint frees none of this memory. */
-    const size_t own_bytes = size.bytes - KL_MIN(size.bytes, (size_t)ws->shared_charge.bytes);
-    const size_t bytes =
-        own_bytes + size.n_ops * OP_BYTES + ws->writer.n_changes * CHANGE_BYTES + ws->n_locked_rows * LOCKED_ROW_BYTES;
+    size_t batch_bytes = 0;
+    for (size_t i = 0; i < w->n_own; i++) {
+        batch_bytes += kl_batch_memory_bytes(ws->shards[i].batch);
+    }
+    const size_t bytes = batch_bytes - KL_MIN(batch_bytes, (size_t)ws->shared_charge.bytes) +
+                         w->n_changes * CHANGE_BYTES + w->n_commit_locks * sizeof(*w->commit_locks) +
+                         ws->n_locked_rows * LOCKED_ROW_BYTES;
     if (c == NULL || bytes <= m->charged_bytes) {
         return KL_OK;
     }
-    if (bytes >= m->probed_bytes + PROBE_BYTES) {
-        KL_TRY(check_process(size.bytes, err)); /* the batch doubles when it is full */
-        m->probed_bytes = bytes;
+    if (bytes + w->drain.used >= m->probed_bytes + PROBE_BYTES) {
+        /* The batches and the list of changes at most double when they are full. */
+        KL_TRY(check_process(batch_bytes + w->n_changes * sizeof(*w->changes), err));
+        m->probed_bytes = bytes + w->drain.used;
     }
     if (!kl_charge_add(c, bytes - m->charged_bytes)) {
         return kl__workspace_error(ws, KL_E_TOO_LARGE, err);
@@ -114,7 +120,7 @@ enum kl_rc kl__workspace_charge(struct kl__workspace *ws, struct kl_err *err) {
 enum kl_rc kl__txn_charge_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err) {
     KL_ASSERT(w->kind == KL__PRIVATE);
     struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
-    ws->memory.uncharged_bytes += CHANGE_BYTES + c->new_row.len + c->old_row.len;
+    ws->memory.uncharged_bytes += c != NULL ? CHANGE_BYTES + c->new_row.len + c->old_row.len : UNCHARGED_BYTES;
     return ws->memory.uncharged_bytes >= UNCHARGED_BYTES ? kl__workspace_charge(ws, err) : KL_OK;
 }
 
@@ -136,17 +142,7 @@ static enum kl_rc reserve(struct kl__workspace *ws, size_t bytes, struct kl_err 
     return bytes >= PROBE_BYTES ? check_process(bytes, err) : KL_OK;
 }
 
-enum kl_rc kl__txn_charge_sort(struct kl__workspace *ws, struct kl_err *err) {
-    size_t most = 0; /* the batches are sorted one at a time */
-    for (size_t i = 0; i < ws->writer.n_own; i++) {
-        const struct kl_batch *b = ws->shards[i].batch;
-        most = KL_MAX(most, kl_batch_bytes(b) + kl_batch_count(b) * OP_BYTES);
-    }
-    KL_TRY(kl__workspace_charge(ws, err));
-    return reserve(ws, most, err);
-}
-
-/* Reserves the memory for committing these operations through the memtables, and for the changes and their messages. */
+/* Reserves the memory for committing these operations through the memtables, and for the messages of the changes. */
 static enum kl_rc reserve_commit(struct kl__workspace *ws, struct kl_commit_size size, struct kl_err *err) {
     const struct kl__writer *w = &ws->writer;
     size.bytes += kl_publisher_bytes(w->publisher);
@@ -156,7 +152,8 @@ static enum kl_rc reserve_commit(struct kl__workspace *ws, struct kl_commit_size
         }
     }
     const size_t copies = COMMIT_COPIES + (ws->engine->cluster != NULL);
-    return reserve(ws, copies * size.bytes + size.n_ops * COMMITTED_OP_BYTES + w->n_changes * sizeof(*w->changes), err);
+    return reserve(
+        ws, copies * size.bytes + size.n_ops * COMMITTED_OP_BYTES + w->n_changing * sizeof(*w->changing), err);
 }
 
 enum kl_rc kl__txn_charge_commit(struct kl__workspace *ws, struct kl_err *err) {

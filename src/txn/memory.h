@@ -17,11 +17,9 @@ struct kl_change;
 /* Brings the charge for the transaction's changes up to date. Returns an error with a hint if they do not fit, after
  * which the caller rolls the statement back. */
 enum kl_rc kl__workspace_charge(struct kl__workspace *ws, struct kl_err *err);
-/* Calls kl__workspace_charge if that is due. This is the private writer's charge_change callback. */
+/* Calls kl__workspace_charge if that is due, or if `c` is NULL. This is the private writer's charge_change callback. */
 enum kl_rc kl__txn_charge_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err);
-/* Reserves the memory for sorting the batches. */
-enum kl_rc kl__txn_charge_sort(struct kl__workspace *ws, struct kl_err *err);
-/* Replaces that reservation with one for the commit of the sorted batches. It lasts until the workspace is freed. */
+/* Reserves the memory for the commit of the sorted batches, until the workspace is freed. */
 enum kl_rc kl__txn_charge_commit(struct kl__workspace *ws, struct kl_err *err);
 /* Does the same for a commit that cannot use the files that were prepared for it. */
 enum kl_rc kl__txn_charge_commit_without_files(struct kl__workspace *ws, struct kl_err *err);

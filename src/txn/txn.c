@@ -359,8 +359,10 @@ bool kl__workspace_needs_prepare(const struct kl__workspace *ws) { return ws->ne
 bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws) { return ws->writer.deferred.checks != NULL; }
 
 bool kl__workspace_writes(const struct kl__workspace *ws) {
-    return ws->writer.n_changes > 0 || ws->writer.counters.n > 0 || kl_publisher_count(ws->writer.publisher) > 0 ||
-           ws->writer.notifications.len > 0 || kl__workspace_has_ddl(ws);
+    /* The commit may have taken the list of changes. */
+    return ws->writer.n_changes > 0 || ws->seqs.n > 0 || ws->writer.counters.n > 0 ||
+           kl_publisher_count(ws->writer.publisher) > 0 || ws->writer.notifications.len > 0 ||
+           kl__workspace_has_ddl(ws);
 }
 
 bool kl__workspace_writes_accounts(const struct kl__workspace *ws) {

@@ -39,6 +39,7 @@
 
 #define DRAIN_BYTES ((size_t)1 << 30)
 #define SCRATCH_BYTES ((size_t)256 << 20)
+#define MOVED_CHANGES 4096 /* a transaction with more changes gives its list to the writer thread */
 
 struct kl__shard *kl__shard(struct kl_engine *e, uint16_t id) {
     KL_ASSERT(id < e->n_shards);
@@ -162,16 +163,19 @@ enum kl_rc kl__awaited_end(struct kl__awaited *a, enum kl_rc posted, struct kl_e
     return rc;
 }
 
+static struct kl_slice copy_row(struct kl__writer *w, struct kl_slice row) {
+    return row.len > 0 ? kl_arena_dup(&w->drain, row) : KL_S("");
+}
+
 enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err) {
     KL_GROW(w->changes, w->cap_changes, w->n_changes + 1);
     struct kl_change copy = *c;
-    copy.new_row = kl_arena_dup(&w->drain, c->new_row);
-    copy.old_row = kl_arena_dup(&w->drain, c->old_row);
+    copy.new_row = copy_row(w, c->new_row);
+    copy.old_row = copy_row(w, c->old_row);
     if (c->actor.len > 0) {
         copy.actor = kl_arena_dup(&w->drain, c->actor);
     }
-    if ((copy.new_row.ptr == NULL && c->new_row.len > 0) || (copy.old_row.ptr == NULL && c->old_row.len > 0) ||
-        (copy.actor.ptr == NULL && c->actor.len > 0)) {
+    if (copy.new_row.ptr == NULL || copy.old_row.ptr == NULL || (copy.actor.ptr == NULL && c->actor.len > 0)) {
         return kl_fail_memory(err);
     }
     w->changes[w->n_changes++] = copy;
@@ -240,21 +244,45 @@ static enum kl_rc renumber_row(
     return KL_OK;
 }
 
+/* Appends the changes of `from` to those of `w`. A long list is moved instead of copied, and `from` then has none. */
+static void append_changes(struct kl__writer *w, struct kl__writer *from) {
+    const size_t n = w->n_changes + from->n_changes;
+    if (from->n_changes <= MOVED_CHANGES) {
+        KL_GROW(w->changes, w->cap_changes, n);
+        for (size_t i = 0; i < from->n_changes; i++) {
+            w->changes[w->n_changes++] = from->changes[i];
+        }
+        return;
+    }
+
+    KL_GROW(from->changes, from->cap_changes, n);
+    if (w->n_changes > 0) {
+        memmove(from->changes + w->n_changes, from->changes, from->n_changes * sizeof(*w->changes));
+        memcpy(from->changes, w->changes, w->n_changes * sizeof(*w->changes));
+    }
+    free(w->changes);
+    w->changes = from->changes;
+    w->cap_changes = from->cap_changes;
+    w->n_changes = n;
+    from->changes = NULL;
+    from->n_changes = from->cap_changes = 0;
+}
+
 enum kl_rc kl__writer_take(
     struct kl__writer *w, struct kl__writer *from, const struct kl_snowflake_block *seqs, struct kl_err *err) {
     KL_ASSERT(w->kind == KL__ON_WRITER && from->kind == KL__PRIVATE);
-    KL_GROW(w->changes, w->cap_changes, w->n_changes + from->n_changes);
-    KL_GROW(w->changing, w->cap_changing, w->n_changing + from->n_changing);
     for (size_t i = 0; i < from->n_changes; i++) {
-        struct kl_change c = from->changes[i];
-        if (renumber_row(&from->drain, &c.new_row, c.seq, seqs) != KL_OK ||
-            renumber_row(&from->drain, &c.old_row, c.prev_seq, seqs) != KL_OK) {
+        struct kl_change *c = &from->changes[i];
+        if (renumber_row(&from->drain, &c->new_row, c->seq, seqs) != KL_OK ||
+            renumber_row(&from->drain, &c->old_row, c->prev_seq, seqs) != KL_OK) {
             return kl_fail_memory(err);
         }
-        c.seq = kl_seq_resolve(c.seq, seqs);
-        c.prev_seq = kl_seq_resolve(c.prev_seq, seqs);
-        w->changes[w->n_changes++] = c;
+        c->seq = kl_seq_resolve(c->seq, seqs);
+        c->prev_seq = kl_seq_resolve(c->prev_seq, seqs);
     }
+    append_changes(w, from);
+
+    KL_GROW(w->changing, w->cap_changing, w->n_changing + from->n_changing);
     for (size_t i = 0; i < from->n_changing; i++) {
         kl__key_change_begin(w->engine->cache.key_stamps, from->changing[i]);
         w->changing[w->n_changing++] = from->changing[i];
@@ -588,6 +616,7 @@ void kl__writer_buffers_deinit(struct kl__writer *w) {
     kl_buf_deinit(&w->idx);
     kl_buf_deinit(&w->value);
     kl_buf_deinit(&w->notifications);
+    free(w->commit_locks);
     free(w->changing);
     free(w->changes);
     free(w->quota.all);

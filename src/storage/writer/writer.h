@@ -126,9 +126,9 @@ struct kl__writer {
      * conflicting change to the row fails the transaction. */
     enum kl_rc (*record_locked_row)(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
         const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err);
-    /* KL__PRIVATE only. Charges the transaction's memory before a change is recorded, and fails if it does not fit. */
+    /* KL__PRIVATE only. Charges the transaction's memory, for a new change unless c is NULL. Fails beyond its limit. */
     enum kl_rc (*charge_change)(struct kl__writer *w, const struct kl_change *c, struct kl_err *err);
-    struct kl__lock *commit_locks; /* KL__PRIVATE only: the row locks that the commit needs; in `drain` */
+    struct kl__lock *commit_locks; /* KL__PRIVATE only: the row locks that the commit needs; owned */
     size_t n_commit_locks, cap_commit_locks;
     struct kl__batch_locks *locks; /* KL__ON_WRITER only: the row locks; per batch */
     struct kl__deferred deferred;
@@ -273,8 +273,8 @@ enum kl_rc kl__writer_track_read(struct kl__writer *w, struct kl__shard *s, enum
 enum kl_rc kl__writer_add_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
     struct kl_slice value, struct kl_err *err);
 /* Transfers the row changes and changed keys of the KL__PRIVATE writer `from` to w, as if w had just made them.
- * Provisional _seq values are replaced with those in `seqs`. The row bytes stay in the memory of `from`, which must
- * outlive the commit. */
+ * Provisional _seq values are replaced in place with those in `seqs`, so the rows in the batches of `from` become
+ * unreadable. The row bytes stay in the memory of `from`, which must outlive the commit, and may lose its list. */
 enum kl_rc kl__writer_take(
     struct kl__writer *w, struct kl__writer *from, const struct kl_snowflake_block *seqs, struct kl_err *err);
 /* Returns the engine's shard with the given id, which must be valid. */

@@ -8,6 +8,7 @@
  * and deletes the old version and the entries that point to it. A row has one primary key entry (this file) and one
  * entry in each secondary index (index_entries.c). */
 #include "catalog/routine.h"
+#include "kv/batch_memory.h"
 #include "sql/bind/routine/call.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/exec/exec.h"
@@ -77,12 +78,26 @@ static enum kl_rc prepare_change(struct kl__dml *d, struct kl_change *c) {
     return kl_publisher_test(d->writer->publisher, c, &d->writer->drain, &d->cmd->ctx->steps, d->err);
 }
 
+/* Adds a prepared change to the writer's list. It shares its new row with the batch, unless that has a shortened one. */
+static enum kl_rc add_change(struct kl__dml *d, struct kl_change *c) {
+    struct kl__writer *w = d->writer;
+    const struct kl_slice lent = d->lent_row;
+    d->lent_row = KL_SLICE_NONE;
+    kl__omit_old_row(d, c);
+    if (lent.len == 0 || !kl_slice_eq(lent, c->new_row)) {
+        return kl__writer_change(w, c, d->err);
+    }
+    c->new_row = KL_SLICE_NONE;
+    KL_TRY(kl__writer_change(w, c, d->err));
+    w->changes[w->n_changes - 1].new_row = lent;
+    return KL_OK;
+}
+
 enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev,
     struct kl_slice new_row, struct kl_slice old_row) {
     struct kl_change c = {.op = op, .seq = seq, .prev_seq = prev, .new_row = new_row, .old_row = old_row};
     KL_TRY(prepare_change(d, &c));
-    KL_TRY(kl__omit_old_row(d, &c));
-    return kl__writer_change(d->writer, &c, d->err);
+    return add_change(d, &c);
 }
 
 enum kl_rc kl__dml_record_deletion(
@@ -97,8 +112,7 @@ enum kl_rc kl__dml_record_deletion(
         c.new_row = shortened;
         c.old_row = KL_SLICE_NONE;
     }
-    KL_TRY(kl__omit_old_row(d, &c));
-    return kl__writer_change(d->writer, &c, d->err);
+    return add_change(d, &c);
 }
 
 /* ---- primary key entries ---- */
@@ -362,9 +376,24 @@ enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
     return to->row(to, out, d->err);
 }
 
+/* Writes a row or a tombstone to the batch. A transaction holds it only once, in the arena of its changes, which no
+ * rollback frees. The commit renumbers it there after it has copied the batch (kl__writer_take). */
+static enum kl_rc put_version(struct kl__dml *d, int64_t seq, struct kl_slice row) {
+    const unsigned at = KL_SEQ_IN_KEY | KL_SEQ_IN_ROW;
+    struct kl_key k;
+    kl_key_row(&k, &d->scope, d->table->id, seq);
+    if (d->writer->kind != KL__PRIVATE) {
+        kl_batch_put_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k), row, at);
+        return KL_OK;
+    }
+    d->lent_row = kl_arena_dup(&d->writer->drain, row);
+    KL_TRY_ALLOC(d->lent_row.ptr != NULL, d->err);
+    kl_batch_put_borrowed(d->shard->batch, KL_CF_ROW, kl_key_view(&k), d->lent_row, at);
+    return KL_OK;
+}
+
 enum kl_rc kl__dml_put_row(
     struct kl__dml *d, const struct kl_key *key, struct kl_val *vals, int64_t origin, int64_t prev) {
-    struct kl_key k;
     if (d->table->n_pk > 0 && prev == 0) {
         KL_TRY(kl__dml_lock(d, d->table, KL_CF_PK, key, KL_LOCK_UPDATE));
     }
@@ -375,9 +404,7 @@ enum kl_rc kl__dml_put_row(
     KL_TRY(kl_row_encode(d->table->layout, &head, vals, &d->writer->row, d->err));
     KL_TRY(count_bytes(d, d->writer->row.len));
     vals[d->table->n_cols] = kl_val_i64(seq);
-    kl_key_row(&k, &d->scope, d->table->id, seq);
-    kl_batch_put_seq(
-        d->shard->batch, KL_CF_ROW, kl_key_view(&k), kl_buf_view(&d->writer->row), KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
+    KL_TRY(put_version(d, seq, kl_buf_view(&d->writer->row)));
     if (d->table->n_pk > 0) {
         put_key(d, kl_key_view(key), seq, prev == 0);
     }
@@ -389,11 +416,9 @@ enum kl_rc kl__dml_put_row(
 
 enum kl_rc kl__dml_put_tombstone(
     struct kl__dml *d, struct kl_slice tombstone, const struct kl_val *row, int64_t old_seq, int64_t seq) {
-    struct kl_key k;
     KL_TRY(kl__dml_remove_version(d, old_seq));
     KL_TRY(kl__tombstone_charge(d, row, seq, &tombstone));
-    kl_key_row(&k, &d->scope, d->table->id, seq);
-    kl_batch_put_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k), tombstone, KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
+    KL_TRY(put_version(d, seq, tombstone));
     return d->table->n_pk > 0 ? drop_key(d, row) : KL_OK;
 }
 

@@ -109,6 +109,8 @@ struct kl__dml {
     /* cached kl__flush_watermark: the partition's row versions up to this _seq may be archived */
     int64_t flush_watermark;
     bool flush_watermark_known;
+    /* the row version that was written last, if the batch has borrowed it from the arena and no change has it yet */
+    struct kl_slice lent_row;
     size_t bytes;      /* total size of the rows read and written */
     size_t plan_bytes; /* size of the plan, as an estimate of the cost of evaluating its expressions per row */
     /* foreign key state (foreign_keys.c); NULL if the table has no foreign keys and is not referenced */

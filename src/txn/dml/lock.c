@@ -10,6 +10,8 @@
 #include "txn/dml/dml.h"
 #include "txn/dml/read_tracker.h"
 
+#define CHARGED_LOCKS 2048 /* deferred locks are charged at this interval, because a statement may change no row */
+
 enum kl_rc kl__row_lock_key(const struct kl_table *t, const struct kl_scope *scope, const struct kl_row_head *head,
     const struct kl_val *row, struct kl_buf *tmp, enum kl_cf *ret_cf, struct kl_key *ret, struct kl_err *err) {
     struct kl_val pk[KL_PK_COLS_MAX];
@@ -37,18 +39,9 @@ static bool needs_locks(const struct kl__dml *d, const struct kl_table *t) {
 }
 
 /* Adds a lock to those that the commit of the workspace must acquire. */
-static enum kl_rc defer_lock(struct kl__dml *d, struct kl__lock lock) {
-    struct kl__writer *w = d->writer;
-    if (w->n_commit_locks == w->cap_commit_locks) {
-        size_t cap = 2 * w->cap_commit_locks + 16;
-        struct kl__lock *locks = kl_arena_alloc(&w->drain, cap * sizeof(*locks));
-        KL_TRY_ALLOC(locks != NULL, d->err);
-        w->commit_locks =
-            w->n_commit_locks > 0 ? memcpy(locks, w->commit_locks, w->n_commit_locks * sizeof(*locks)) : locks;
-        w->cap_commit_locks = cap;
-    }
+static void defer_lock(struct kl__writer *w, struct kl__lock lock) {
+    KL_GROW(w->commit_locks, w->cap_commit_locks, w->n_commit_locks + 1);
     w->commit_locks[w->n_commit_locks++] = lock;
-    return KL_OK;
 }
 
 enum kl_rc kl__dml_lock(
@@ -68,7 +61,11 @@ enum kl_rc kl__dml_lock(
     if (ctx->holds_locks) {
         KL_TRY(kl__lock_acquire(ctx->locker, lock));
     }
-    return ctx->holds_locks && ctx->locker->n_locks < KL__LOCKS_MAX ? KL_OK : defer_lock(d, lock);
+    if (!ctx->holds_locks || ctx->locker->n_locks >= KL__LOCKS_MAX) {
+        defer_lock(w, lock);
+        return w->n_commit_locks % CHARGED_LOCKS == 0 ? w->charge_change(w, NULL, d->err) : KL_OK;
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__dml_lock_existing(struct kl__dml *d, enum kl_cf cf, const struct kl_key *key, enum kl_lock_mode mode) {

@@ -4,14 +4,12 @@
 #include "catalog/account_table.h"
 #include "kv/dropped.h"
 #include "storage/history/history.h"
-#include "storage/history/versions.h"
 #include "storage/quota/quota.h"
 #include "topic_log/topic_log.h"
-#include "txn/internal.h"
 #include "types/dropped_value.h"
 
 #define WHOLE_ROWS_BYTES ((size_t)16 << 20)
-#define WHOLE_ROWS_SHARE 16 /* the divisor of the user's memory limit, because each row is held several times */
+#define WHOLE_ROWS_SHARE 16 /* the divisor of the user's memory limit, because a change holds two rows */
 
 /* Returns true if a foreign key uses the column or may reference it. An erasure follows such values in tombstones. */
 static bool links_rows(const struct kl_table *t, size_t col) {
@@ -87,25 +85,15 @@ bool kl__may_omit_old_rows(const struct kl__dml *d) {
            d->cmd->ctx->session->agent == NULL && d->cmd->ctx->erasure == NULL;
 }
 
-/* Returns true if the change counts as part of a large one. An undo that returns deleted rows does, so that it fits
- * wherever the deletion did. */
-static bool is_large_change(const struct kl__dml *d, const struct kl_change *c) {
-    const size_t bytes = d->is_undo && c->op == KL_CHANGE_INSERT ? c->new_row.len : c->old_row.len;
+void kl__omit_old_row(const struct kl__dml *d, struct kl_change *c) {
     struct kl_row_head head;
-    return bytes > KL_TOMBSTONE_VALUE_BYTES &&                /* a short row is not worth another read */
-           d->writer->drain.used > kl__whole_rows_bytes(d) && /* small commits reach live queries directly */
-           c->prev_seq < KL_PROVISIONAL_SEQ &&                /* the transaction's own versions are not stored */
-           kl__may_omit_old_rows(d) && !kl_publisher_reads_values(d->writer->publisher, c) &&
-           kl_row_head(c->new_row, c->seq, &head) == KL_OK && !head.moved; /* observers merge the halves of a move */
-}
-
-enum kl_rc kl__omit_old_row(struct kl__dml *d, struct kl_change *c) {
-    if (!is_large_change(d, c)) {
-        return KL_OK;
+    if (c->old_row.len > 0 &&
+        d->writer->drain.used > kl__whole_rows_bytes(d) && /* small commits reach live queries directly */
+        c->prev_seq < KL_PROVISIONAL_SEQ &&                /* the transaction's own versions are not stored */
+        kl__may_omit_old_rows(d) && !kl_publisher_reads_values(d->writer->publisher, c) &&
+        kl_row_head(c->new_row, c->seq, &head) == KL_OK && !head.moved) { /* observers merge the halves of a move */
+        c->old_row = KL_SLICE_NONE;
     }
-    c->old_row = KL_SLICE_NONE;
-    struct kl__workspace *ws = KL_CONTAINER_OF(d->writer, struct kl__workspace, writer);
-    return kl__charge_large_change(&ws->shared_charge, c->new_row.len, d->err);
 }
 
 enum kl_rc kl__tombstone_drop_values(struct kl__dml *d, const struct kl_val *row, int64_t seq, struct kl_slice *ret) {

@@ -20,9 +20,8 @@ size_t kl__whole_rows_bytes(const struct kl__dml *d);
 bool kl__tombstone_may_drop_values(const struct kl__dml *d);
 /* Returns true if the statement's changes can refer to stored versions, unless a topic needs their old rows. */
 bool kl__may_omit_old_rows(const struct kl__dml *d);
-/* Removes the old row from a change that the topics have tested, if the transaction is large and can do without it. The
- * user is then charged only for the change's copy of the new row, and the budget of long writes for the batch's. */
-enum kl_rc kl__omit_old_row(struct kl__dml *d, struct kl_change *c);
+/* Removes the old row from a change that the topics have tested, if the transaction is large and can do without it. */
+void kl__omit_old_row(const struct kl__dml *d, struct kl_change *c);
 /* Sets *ret to the tombstone in the writer's buffer `row` without its long values, allocated in the scratch arena, or
  * to an empty slice if the deletion keeps all values. `row` holds the deleted row, and seq is the tombstone's _seq. */
 enum kl_rc kl__tombstone_drop_values(struct kl__dml *d, const struct kl_val *row, int64_t seq, struct kl_slice *ret);

@@ -44,6 +44,38 @@ test('a large update or deletion can be read AS OF and undone', async () => {
   assert.equal(await ann.value('SELECT min(length(body)) FROM app.docs WHERE _deleted = TRUE'), ROW_BYTES);
 });
 
+test('live queries, topics and the history receive each of many short rows', async () => {
+  // The first size is committed through the memtables, and the second through table files.
+  for (const rows of [4500, 5500]) {
+    const table = `app.short${rows}`;
+    await root.all(`CREATE USER TABLE ${table} (id INT PRIMARY KEY, n INT, body TEXT) WITH (HISTORY = '1 day');
+      CREATE TOPIC ${table}_edits; ALTER TOPIC ${table}_edits ADD SOURCE ${table} ON UPDATE WITH (payload = 'full')`);
+    await ann.ok(`INSERT INTO ${table} SELECT g, g, repeat(md5(g::TEXT), 5) FROM generate_series(1, ${rows}) g`);
+    const copy = new Copy(ann, 'short', `SELECT id, n FROM ${table} WHERE n > 0`);
+    await copy.connect();
+
+    await ann.ok(`UPDATE ${table} SET n = -n WHERE id > 1`);
+    await eventually(() => assert.equal(copy.rows.size, 1));
+    await ann.ok(`UNDO ${(await lastChange(ann)).id}`);
+    await eventually(() => assert.equal(copy.rows.size, rows));
+    await ann.ok(`DELETE FROM ${table} WHERE TRUE`);
+    await eventually(() => assert.equal(copy.rows.size, 0));
+    await ann.ok(`UNDO ${(await lastChange(ann)).id}`);
+    await eventually(() => assert.equal(copy.rows.size, rows));
+    // A subscription that catches up from storage may be sent an update or a deletion of a row that it does not have.
+    assert.deepEqual(
+      copy.anomalies.filter((anomaly) => !anomaly.includes('of an unknown row')),
+      [],
+    );
+    copy.disconnect();
+
+    const intact = `SELECT count(*)::INT FROM ${table} WHERE n = id AND body = repeat(md5(id::TEXT), 5)`;
+    assert.equal(await ann.value(intact), rows);
+    const tail = await root.rows(`CONSUME FROM ${table}_edits FROM ${rows - 2}`);
+    assert.equal(tail.length, 1, 'the topic has one message for each updated row');
+  }
+});
+
 test('the commit finds the old rows after they were archived, and after further changes to them', async () => {
   await assertUndoable(ann, 'app.docs', async () => {
     const open = await OpenTransaction.begin(ann);

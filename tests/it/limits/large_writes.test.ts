@@ -1,7 +1,9 @@
 // Tests that no large write ends a server with little memory. It succeeds, or fails with a hint and changes nothing.
 // Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import type { Client } from '../lib/http.js';
+import { growthMb } from '../lib/large_user.js';
 import { Agent } from '../lib/mcp.js';
 import { withMemory } from '../lib/memory_limit.js';
 import { isSanitized, Server } from '../lib/server.js';
@@ -12,6 +14,7 @@ const STEP = 2000; // rows that every server can write in one statement
 const VALUES_MAX = 70_000; // rows that fit into the longest statement
 const BODY = 'repeat(md5(g::TEXT), 5)';
 const COLUMNS = '(id INT PRIMARY KEY, room INT, body TEXT)';
+const BUFFERS_MB = 8; // the block cache of a server of 512 MB, and the buffers of the files that a commit writes
 const USERS = ['u0', 'u1', 'u2', 'u3'];
 
 type Failure = { message: string; hint?: string } | undefined;
@@ -213,12 +216,42 @@ test('a write beyond the budget fails with a hint, and releases its memory', { s
   const server = await start(256);
   t.after(() => server.stop());
   for (const name of ['UPDATE', 'COPY']) {
-    const [failure] = await check(server, writes[name], 1, name === 'COPY' ? 80_000 : 30_000);
+    const [failure] = await check(server, writes[name], 1, name === 'COPY' ? 80_000 : 60_000);
     assert.match(String(failure?.message), /memory available for uncommitted changes, which is \d+ MiB/);
   }
   await check(server, writes['INSERT ... SELECT'], 4, 40_000);
   assert.deepEqual(await check(server, writes.UPDATE, 1, 10_000), [undefined]);
 });
+
+async function wideWithHistory(target: Target): Promise<void> {
+  await empty(target, "WITH (HISTORY = '1 day')");
+  for (const id of numbers(0, target.rows)) {
+    await target.root.ok(`INSERT INTO ${target.table} VALUES ($1, 1, repeat('x', 1000000))`, [id]);
+  }
+}
+
+for (const [name, create, rows, rowBytes, list] of [
+  ['UPDATE', filled, 80_000, 190, undefined],
+  ['DELETE', filled, 80_000, 190, 'test-long'],
+  ['COPY', empty, 80_000, 190, 'test-long'],
+  ['UPDATE', wideWithHistory, 32, 1e6, 'test-long'],
+  ['DELETE', wideWithHistory, 32, 1e6, 'test-long'],
+] as const) {
+  const most = 3 * rowBytes + 200;
+  test(`${name} needs at most ${most} bytes for a row of ${rowBytes}`, { list, skip: isSanitized }, async (t) => {
+    const server = await start(512); // a new server has no freed memory that the write could reuse
+    t.after(() => server.stop());
+    const target = { server, root: server.root(), table: 't', rows };
+    await create(target);
+
+    const codeMb = () => Number(/RssFile:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1000;
+    const codeBefore = codeMb();
+    const [mb] = await growthMb([server], async () => assert.equal(await writes[name].run(target), undefined));
+    const bytes = Math.round(((mb - (codeMb() - codeBefore) - BUFFERS_MB) * 1e6) / rows);
+    t.diagnostic(`${bytes} bytes for each row`);
+    assert.ok(bytes <= most, `${bytes} bytes for each row`);
+  });
+}
 
 test('a migration fails before it updates a table that is too large', { list: 'test-long' }, async (t) => {
   const server = await Server.start();
