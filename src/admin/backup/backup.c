@@ -190,7 +190,9 @@ static enum kl_rc write_users(struct job *j, struct kl_err *err) {
         if (kl__backup_has_user(&j->run, user)) {
             any = true;
             rc = put_meta_record(j, KL__BACKUP_USER, user, it, err);
-            rc = rc == KL_OK ? unreserve(j, user, kl_iter_value(it), err) : rc;
+            if (rc == KL_OK) {
+                rc = unreserve(j, user, kl_iter_value(it), err);
+            }
         }
     }
     KL_TRY(kl_iter_end(it, rc, err));

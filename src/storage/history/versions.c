@@ -14,7 +14,8 @@ enum kl_rc kl__stored_version(
     kl_key_row(&key, &p->scope, p->table->id, seq);
     enum kl_rc rc = kl_kv_get(p->engine->options.store, p->snap, KL_CF_ROW, kl_key_view(&key), &hot, err);
     if (rc != KL_E_NOT_FOUND) {
-        return rc == KL_OK ? copy_row(hot.value, arena, ret, err) : rc;
+        KL_TRY(rc);
+        return copy_row(hot.value, arena, ret, err);
     }
 
     struct kl_block *block;

@@ -23,7 +23,7 @@ struct walk {
     bool skips_shared;   /* set for a USER table, so that no seek steps over the deleted rows of SHARED ones */
 };
 
-/* Returns an iterator at the first key that the walk reads. It covers all shards, so that an empty one costs nothing. */
+/* Returns an iterator at the first key that the walk reads. It covers all shards, so an empty one costs nothing. */
 static struct kl_iter *open_iterator(const struct walk *walk, enum kl_cf cf) {
     struct kl_key prefix;
     kl_key_partition(&prefix, &(struct kl_scope){.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED}, walk->id);
@@ -162,7 +162,7 @@ static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struc
     return a->found ? KL_E_END : KL_OK;
 }
 
-/* Runs a search of all partitions, and sets *ret to whether it has found a row. The table need not be in the catalog. */
+/* Searches all partitions, and sets *ret to whether there is such a row. The table need not be in the catalog. */
 static enum kl_rc search(struct row_search *a, kl__visit_partition *visit, bool *ret, struct kl_err *err) {
     const struct walk walk = {.engine = a->engine,
         .id = a->table->id,

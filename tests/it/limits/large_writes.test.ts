@@ -17,7 +17,7 @@ const COLUMNS = '(id INT PRIMARY KEY, room INT, body TEXT)';
 const BUFFERS_MB = 8; // the block cache of a server of 512 MB, and the buffers of the files that a commit writes
 const USERS = ['u0', 'u1', 'u2', 'u3'];
 
-type Failure = { message: string; hint?: string } | undefined;
+type Failure = { message: string; hint?: string } | null | undefined;
 interface Target {
   server: Server;
   root: Client;
