@@ -41,6 +41,9 @@ struct kl__journal {
     struct kl__change_record record;
     size_t first;                 /* index of this commit's first element in w->changes */
     struct journal_scope *scopes; /* the scopes in which the commit has history entries */
+    /* A hash table of `scopes` with linear probing, in w->drain. It is at most half full. */
+    struct journal_scope **slots;
+    size_t n_slots, n_scopes;
     struct undone_change *undone;
     struct rewritten_table *rewritten;
     struct row_link *restored, *moved; /* in descending _seq order */
@@ -162,10 +165,41 @@ static bool needs_history(const struct kl__journal *j, const struct kl_table *t)
            (j->record.covers_all_tables || t->options.history_seconds > 0);
 }
 
+/* Returns the slot that has the scope, or the free slot for it. */
+static struct journal_scope **find_slot(const struct kl__journal *j, const struct kl_scope *scope) {
+    for (size_t at = kl_slice_hash(scope->user);; at++) {
+        struct journal_scope **slot = &j->slots[at & (j->n_slots - 1)];
+        if (*slot == NULL || ((*slot)->scope.kind == scope->kind && kl_slice_eq((*slot)->scope.user, scope->user))) {
+            return slot;
+        }
+    }
+}
+
 static struct journal_scope *find_scope(const struct kl__journal *j, const struct kl_scope *scope) {
-    struct journal_scope *s = j->scopes;
-    while (s != NULL && !(s->scope.kind == scope->kind && kl_slice_eq(s->scope.user, scope->user))) {
-        s = s->next;
+    return j->n_slots > 0 ? *find_slot(j, scope) : NULL;
+}
+
+/* Adds a scope that the journal lacks. Returns NULL if memory runs out. */
+static struct journal_scope *add_scope(struct kl__writer *w, const struct kl_scope *scope) {
+    struct kl__journal *j = w->journal;
+    if (2 * j->n_scopes == j->n_slots) {
+        const size_t n_slots = KL_MAX(2 * j->n_slots, (size_t)2);
+        struct journal_scope **slots = KL_ARENA_ARRAY(&w->drain, struct journal_scope *, n_slots);
+        if (slots == NULL) {
+            return NULL;
+        }
+        j->slots = slots;
+        j->n_slots = n_slots;
+        for (struct journal_scope *s = j->scopes; s != NULL; s = s->next) {
+            *find_slot(j, &s->scope) = s;
+        }
+    }
+
+    struct journal_scope *s = KL_ARENA_NEW(&w->drain, struct journal_scope);
+    if (s != NULL) {
+        *s = (struct journal_scope){.next = j->scopes, .scope = *scope};
+        *find_slot(j, scope) = j->scopes = s;
+        j->n_scopes++;
     }
     return s;
 }
@@ -173,12 +207,8 @@ static struct journal_scope *find_scope(const struct kl__journal *j, const struc
 /* Returns the row counters of a table in a scope, creating them on first use. Returns NULL if memory runs out. */
 static struct kl__change_table *counts_of(struct kl__writer *w, const struct kl_scope *scope, uint32_t table) {
     struct journal_scope *s = find_scope(w->journal, scope);
-    if (s == NULL) {
-        if ((s = KL_ARENA_NEW(&w->drain, struct journal_scope)) == NULL) {
-            return NULL;
-        }
-        *s = (struct journal_scope){.next = w->journal->scopes, .scope = *scope};
-        w->journal->scopes = s;
+    if (s == NULL && (s = add_scope(w, scope)) == NULL) {
+        return NULL;
     }
     for (size_t i = s->n_tables; i-- > 0;) {
         if (s->tables[i].id == table) {
@@ -452,6 +482,7 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_charge *charg
     KL_TRY(link_restored(w, firsts, n, err));
     KL_TRY(check_undoable(j, recorded, firsts, n, err));
     j->scopes = NULL;
+    j->n_slots = j->n_scopes = 0;
     j->record.id = n > 0 ? recorded[0]->seq : 0;
     j->record.last_seq = n > 0 ? recorded[n - 1]->seq : 0;
     struct kl_buf value = {0};
