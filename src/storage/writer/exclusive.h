@@ -7,7 +7,7 @@
 /* A closed partition. Other transactions cannot commit rows to it until it is reopened. Use the functions below on the
  * partition's writer thread, or while all writers are paused. */
 struct kl__closed {
-    struct kl__closed *next; /* next in the writer's list */
+    struct kl__closed *children[2]; /* in the writer's tree (exclusive.c) */
     uint32_t table;
     struct kl_scope scope;
 };

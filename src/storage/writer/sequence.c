@@ -11,12 +11,13 @@
 
 struct kl__counter {
     _Atomic unsigned holders;
-    /* The next five fields are protected by the registry's lock. */
+    /* The next six fields are protected by the registry's lock. */
     struct kl__counter_position at;
     uint64_t n_moves; /* increases whenever `at` is set */
     /* engine->first_id when the counter was loaded; it changes with each new leadership, which forces a reload */
     int64_t first_id;
     int64_t loaded_ns, used_ns;
+    size_t held_at; /* the counter's index in the latest kl__held_counters that has used it */
     /* The remaining fields are immutable. */
     uint16_t shard;
     uint32_t table, column;
@@ -134,13 +135,20 @@ static enum kl_rc load(struct kl_engine *e, struct kl__counter *c, const struct 
 
 /* ---- counting ---- */
 
+/* Adds the counter to *held unless it is there. A transaction can hold a counter of every user, so the list is searched
+ * only if another holder has used the counter last. The caller holds the lock. */
 static void hold(struct kl__held_counters *held, struct kl__counter *c) {
-    for (size_t i = held->n; i-- > 0;) {
+    if (c->held_at < held->n && held->all[c->held_at] == c) {
+        return;
+    }
+    for (size_t i = c->holders > 0 ? held->n : 0; i-- > 0;) {
         if (held->all[i] == c) {
+            c->held_at = i;
             return;
         }
     }
     KL_GROW(held->all, held->cap, held->n + 1);
+    c->held_at = held->n;
     held->all[held->n++] = c;
     c->holders++;
 }

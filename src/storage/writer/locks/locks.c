@@ -63,9 +63,13 @@ struct kl__lock_request {
     bool prevents_commit; /* true if the request counts in its owner's n_lost */
 };
 
+/* A write for all users has tens of thousands of interests, so a locker's array of them is also a chained hash table
+ * with one bucket for each element of its capacity. A link is an index plus 1, or 0 at the end of a chain. */
 struct kl__lock_interest {
     uint16_t stripe, shard;
-    bool is_unsettled; /* true if a batch without locks was pending when the interest was registered */
+    bool is_unsettled;  /* true if a batch without locks was pending when the interest was registered */
+    bool any_unsettled; /* in the last element: true if any interest is unsettled */
+    uint32_t bucket, next;
 };
 
 struct kl__locks {
@@ -833,24 +837,58 @@ static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const
     return KL_OK;
 }
 
+static uint32_t *interest_bucket(const struct kl__locker *me, uint16_t stripe, uint16_t shard) {
+    return &me->interests[((size_t)shard * KL__LOCK_STRIPES + stripe) % me->cap_interests].bucket;
+}
+
+static bool has_interest(const struct kl__locker *me, const struct kl__lock *lock) {
+    uint32_t at = me->n_interests > 0 ? *interest_bucket(me, lock->stripe, lock->shard) : 0;
+    while (at > 0 && (me->interests[at - 1].stripe != lock->stripe || me->interests[at - 1].shard != lock->shard)) {
+        at = me->interests[at - 1].next;
+    }
+    return at > 0;
+}
+
+bool kl__locks_are_unsettled(const struct kl__locker *me) {
+    return me->n_interests > 0 && me->interests[me->n_interests - 1].any_unsettled;
+}
+
+/* Appends an interest, and rebuilds the hash chains if the array has grown. */
+static void add_interest(struct kl__locker *me, const struct kl__lock *lock, bool is_unsettled) {
+    size_t n_linked = me->n_interests;
+    if (me->n_interests == me->cap_interests) {
+        KL_GROW(me->interests, me->cap_interests, me->n_interests + 1);
+        for (size_t i = 0; i < me->cap_interests; i++) {
+            me->interests[i].bucket = 0;
+        }
+        n_linked = 0;
+    }
+
+    struct kl__lock_interest *added = &me->interests[me->n_interests];
+    added->stripe = lock->stripe;
+    added->shard = lock->shard;
+    added->is_unsettled = is_unsettled;
+    added->any_unsettled = is_unsettled || kl__locks_are_unsettled(me);
+    me->n_interests++;
+    while (n_linked < me->n_interests) {
+        struct kl__lock_interest *x = &me->interests[n_linked++];
+        uint32_t *bucket = interest_bucket(me, x->stripe, x->shard);
+        x->next = *bucket;
+        *bucket = (uint32_t)n_linked;
+    }
+}
+
 /* Makes the writer threads take locks in the lock's partition until `me` has released all of its own. They ignore
  * the queues of a stripe without interested lockers, so a lock alone would not stop them. */
 static void register_interest(struct kl__locker *me, const struct kl__lock *lock) {
     bool blocks_writers = conflicting_modes[lock->mode] & (BIT(WRITE_KEY) | BIT(ROW_EXCLUSIVE));
-    if (!blocks_writers || lock->for_commit) {
+    if (!blocks_writers || lock->for_commit || has_interest(me, lock)) {
         return;
-    }
-    for (size_t i = me->n_interests; i-- > 0;) {
-        if (me->interests[i].stripe == lock->stripe && me->interests[i].shard == lock->shard) {
-            return;
-        }
     }
 
     /* The increment must precede the read; see kl__batch_needs_locks. Both are sequentially consistent. */
     me->locks->stripes[lock->stripe].lockers++;
-    bool is_unsettled = me->locks->stripes[lock->stripe].unlocked_batches > 0;
-    KL_GROW(me->interests, me->cap_interests, me->n_interests + 1);
-    me->interests[me->n_interests++] = (struct kl__lock_interest){lock->stripe, lock->shard, is_unsettled};
+    add_interest(me, lock, me->locks->stripes[lock->stripe].unlocked_batches > 0);
 }
 
 enum kl_rc kl__lock_acquire(struct kl__locker *me, struct kl__lock lock) {
@@ -862,7 +900,10 @@ enum kl_rc kl__lock_acquire(struct kl__locker *me, struct kl__lock lock) {
 }
 
 bool kl__locks_next_unsettled(struct kl__locker *me, uint16_t *ret_shard) {
-    bool found = false;
+    if (!kl__locks_are_unsettled(me)) {
+        return false;
+    }
+    bool found = false, remains = false;
     for (size_t i = 0; i < me->n_interests; i++) {
         struct kl__lock_interest *x = &me->interests[i];
         if (x->is_unsettled && (!found || x->shard == *ret_shard)) {
@@ -870,17 +911,10 @@ bool kl__locks_next_unsettled(struct kl__locker *me, uint16_t *ret_shard) {
             *ret_shard = x->shard;
             found = true;
         }
+        remains |= x->is_unsettled;
     }
+    me->interests[me->n_interests - 1].any_unsettled = remains;
     return found;
-}
-
-bool kl__locks_are_unsettled(const struct kl__locker *me) {
-    for (size_t i = 0; i < me->n_interests; i++) {
-        if (me->interests[i].is_unsettled) {
-            return true;
-        }
-    }
-    return false;
 }
 
 enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err) {
