@@ -28,6 +28,7 @@
 
 #define CLOCK_MS 60000                   /* maximum time by which the timestamp in a _seq may precede its commit */
 #define LOOP_ROWS 512                    /* maximum number of rows that one validation reads on an event loop */
+#define FEW_PARTITIONS 16                /* see is_untouched */
 #define SCRATCH_BYTES ((size_t)64 << 20) /* memory limit for the decoded columns of one row */
 
 /* ---- replaced row versions ---- */
@@ -329,6 +330,17 @@ static enum kl_rc skip_rows(
     return KL_OK;
 }
 
+/* Returns true if no commit has written or archived rows of the partition, so that nothing has to be read. With few
+ * partitions, the test would save nothing, because kv/recent.h remembers their last _seq values. */
+static bool is_untouched(const struct kl__workspace *ws, const struct kl__txn_partition *p, const struct kl_recent *r) {
+    if (ws->n_partitions <= FEW_PARTITIONS) {
+        return false;
+    }
+    struct kl_key prefix;
+    kl_key_partition(&prefix, &p->scope, p->table->id);
+    return !kl_recent_has_partition(r, kl_key_view(&prefix));
+}
+
 /* Validates everything that other transactions have done in the partition since the last validation. */
 static enum kl_rc validate_partition(
     struct validation *l, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
@@ -339,12 +351,18 @@ static enum kl_rc validate_partition(
     int64_t horizon = kl__gc_horizon(l->ws->engine, p->table->id);
     l->partition = p;
 
-    /* Archived rows come first, because they have lower _seq values, and the hot rows advance p->seen past them. */
-    KL_TRY(validate_archived(l, p, &now, err));
-    if (kl__txn_may_conflict(l->ws, p, &recent, &l->screen)) {
-        KL_TRY(validate_rows(l, p, &now, err));
-    } else {
-        KL_TRY(skip_rows(l, p, &now, err));
+    if (!is_untouched(l->ws, p, &recent)) {
+        /* Archived rows come first, because they have lower _seq values, and the hot rows advance p->seen past them. */
+        KL_TRY(validate_archived(l, p, &now, err));
+        if (kl__txn_may_conflict(l->ws, p, &recent, &l->screen)) {
+            KL_TRY(validate_rows(l, p, &now, err));
+        } else {
+            KL_TRY(skip_rows(l, p, &now, err));
+        }
+    } else if (kl_self_checks && snap != NULL && l->ws->writer.thread != KL_THREAD_LOOP) {
+        int64_t newest;
+        KL_TRY(kl__newest_seq(&now, &newest, err));
+        KL_ASSERT(newest <= p->seen);
     }
     KL_TRY(kl__txn_validate_unique_parents(p, &now, err));
 
