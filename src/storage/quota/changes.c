@@ -40,16 +40,16 @@ static void account_init(struct account *a, struct kl_engine *e, const struct kl
     kl__ledger_init(&a->shared, e, cat, user, true);
 }
 
-/* Reads the user's quota and usage records for USER and SHARED tables. */
-static enum kl_rc account_read(struct account *a, struct kl__writer *w, struct kl_err *err) {
-    KL_TRY(kl__quota_limit_of(w->engine, a->own.user, &a->limit, err));
-    KL_TRY(kl__ledger_read(&a->own, w, err));
-    return kl__ledger_read(&a->shared, w, err);
-}
-
 /* Returns true if the user's bytes are counted in all tables. That continues after the limit is removed, so that the
  * measurement stays valid. */
 static bool is_tracked(const struct account *a) { return a->limit > 0 || a->own.measured_for > 0; }
+
+/* Reads the user's quota and ledger for USER tables. Reads the one for SHARED tables only if is_tracked is true. */
+static enum kl_rc account_read(struct account *a, struct kl__writer *w, struct kl_err *err) {
+    KL_TRY(kl__quota_limit_of(w->engine, a->own.user, &a->limit, err));
+    KL_TRY(kl__ledger_read(&a->own, w, err));
+    return is_tracked(a) ? kl__ledger_read(&a->shared, w, err) : KL_OK;
+}
 
 static void account_deinit(struct account *a) {
     kl__ledger_deinit(&a->own);
@@ -353,7 +353,7 @@ static enum kl_rc apply_deltas(struct account *a, struct kl__writer *w, const st
     if (writes_own && !reads_all) {
         KL_TRY(kl__ledger_read(&a->own, w, err));
     }
-    if (writes_shared && !reads_all) {
+    if (writes_shared && !is_tracked(a)) {
         KL_TRY(kl__ledger_read(&a->shared, w, err));
     }
 
