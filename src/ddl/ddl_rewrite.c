@@ -12,16 +12,18 @@
 #include "sql/bind/stored_columns.h"
 #include "sql/sql.h"
 #include "storage/history/history.h"
+#include "txn/prefetched.h"
 #include "txn/validate.h"
 
 #define TEMP_COLUMN "new value of USING"
 
 struct rewrite {
     struct kl__ddl *ddl;
-    const struct kl_table *table; /* table definition before the statement */
-    struct kl_alter alter;        /* schema change that is being applied */
-    const struct kl_index *index; /* index of `table` that is being created again */
-    struct kl_bound update;       /* the UPDATE that is being executed, with one plan for all partitions */
+    const struct kl_table *table;  /* table definition before the statement */
+    struct kl_alter alter;         /* schema change that is being applied */
+    const struct kl_index *index;  /* index of `table` that is being created again */
+    struct kl_bound update;        /* the UPDATE that is being executed, with one plan for all partitions */
+    struct kl__prefetcher *reader; /* reads the rows for that UPDATE */
 };
 
 /* ---- steps ---- */
@@ -106,7 +108,10 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     as.last_ids = NULL;
     KL_TRY_ALLOC(session.user.ptr != NULL, err);
     struct kl__write write = {.ctx = &as, .bound = &x->update};
-    enum kl_rc rc = kl__workspace_open(x->ddl->ws, plan->table, session.user, err);
+    enum kl_rc rc = kl__workspace_prefetch(x->ddl->ws, x->reader, plan->table, session.user, &write, err);
+    if (rc == KL_OK) {
+        rc = kl__workspace_open_prefetched(x->ddl->ws, plan->table, session.user, write.prefetched, err);
+    }
     if (rc == KL_OK) {
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope->shard), err);
     }
@@ -147,7 +152,9 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
 
     KL_TRY(bind_update(x, &session, sql, err));
     skip_checks(x, x->update.plan);
+    x->reader = kl__prefetcher_new(x->ddl->run->engine, x->table->id, kl__workspace_snapshot(x->ddl->ws));
     const enum kl_rc rc = kl__ddl_each_partition(x->ddl, x->table->id, update_partition, x, err);
+    kl__prefetcher_free(x->reader);
     kl_bound_release(&x->update);
     return rc;
 }

@@ -15,9 +15,11 @@
 #include "storage/scan/tiers.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/open_copy.h"
+#include "txn/prefetched.h"
 #include "txn/validate.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
 /* A batch of a job ends after the user with whom it reaches one of these limits. */
 #define BATCH_BYTES ((size_t)1 << 20)
@@ -31,9 +33,10 @@ struct each_user {
     struct kl__user_batch *batch; /* NULL outside a job */
     struct kl__open_copy *copy;   /* NULL unless the statement is one of several batches of a COPY */
     struct kl__all_users_progress progress;
-    struct kl__rows *returning; /* RETURNING rows of all users, or NULL without that clause */
-    struct kl_arena arena;      /* reset after each user */
-    size_t n_users;             /* number of users for whom the statement has run */
+    struct kl__rows *returning;    /* RETURNING rows of all users, or NULL without that clause */
+    struct kl_arena arena;         /* reset after each user */
+    struct kl__prefetcher *reader; /* reads the target table while the accounts are visited */
+    size_t n_users;                /* number of users for whom the statement has run */
 };
 
 /* ---- one user ---- */
@@ -57,6 +60,9 @@ static enum kl_rc write_partition(struct each_user *x, struct kl__write *write, 
         x->txn->footprint = (struct kl__footprint){0};
     }
     KL_TRY(kl__footprint_add_plan(r, x->plan, err));
+    if (write->prefetched != NULL) {
+        KL_TRY(kl__workspace_open_prefetched(x->txn->ws, x->plan->table, user, write->prefetched, err));
+    }
     KL_TRY(kl__txn_open_plan(x->txn->ws, user, x->plan, err));
     const struct kl__txn_part part = {
         .bound = write->bound, .write = write, .worker = kl_pool_thread_state(), .arena = &x->arena};
@@ -90,22 +96,26 @@ static struct kl_session session_for(const struct each_user *x, struct kl_slice 
     return session;
 }
 
-/* Runs the statement for one user. Unless `may_read` is true, neither rows nor error details reach the caller. */
-static enum kl_rc run_as(
-    struct each_user *x, struct kl_slice user, struct kl_slice claims, bool may_read, struct kl_err *err) {
+static struct kl__write new_write(const struct each_user *x) {
+    return (struct kl__write){.ctx = &x->run->ctx, .bound = &x->stmt->bound, .keys = KL__KEYS_AS_DECLARED};
+}
+
+/* Runs the statement for one user, and releases `write`. Unless `may_read` is true, neither rows nor error details
+ * reach the caller. */
+static enum kl_rc run_as(struct each_user *x, struct kl__write *write, struct kl_slice user, struct kl_slice claims,
+    bool may_read, struct kl_err *err) {
     struct kl__run *r = x->run;
     /* The recorded changes and trigger events refer to the id. */
     const struct kl_session session = session_for(x, kl_arena_dup(&r->writer->drain, user), claims);
     KL_TRY_ALLOC(session.user.ptr != NULL, err);
 
     struct kl_last_ids last_ids = {0}, *caller_ids = r->ctx.last_ids;
-    struct kl__write write = {.ctx = &r->ctx, .bound = &x->stmt->bound, .keys = KL__KEYS_AS_DECLARED};
     r->ctx.session = &session;
     r->ctx.last_ids = &last_ids;
-    enum kl_rc rc = write_partition(x, &write, err);
+    enum kl_rc rc = write_partition(x, write, err);
     r->ctx.session = &x->stmt->session;
     r->ctx.last_ids = caller_ids;
-    if (rc == KL_OK && !may_read && write.returning != NULL && write.returning->n > 0) {
+    if (rc == KL_OK && !may_read && write->returning != NULL && write->returning->n > 0) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for RETURNING");
     } else if (rc != KL_OK && !may_read && err->msg[0] != '\0') {
         kl_fail(err, rc, "error %s, whose details only the role system may read", kl_rc_name(rc));
@@ -114,7 +124,7 @@ static enum kl_rc run_as(
         kl_err_prefix(err, "for user \"%.*s\"", KL_FMT(user));
     }
 
-    kl__write_deinit(&write);
+    kl__write_deinit(write);
     kl_arena_reset(&r->writer->scratch);
     kl_arena_reset(&x->arena);
     x->n_users++;
@@ -124,7 +134,12 @@ static enum kl_rc run_as(
 /* ---- choosing the users ---- */
 
 /* Returns KL_E_NOT_FOUND if the user has no hot, archived or uncommitted rows in the target table. */
-static enum kl_rc find_partition(const struct each_user *x, struct kl_slice user, struct kl_err *err) {
+static enum kl_rc find_partition(
+    const struct each_user *x, struct kl_slice user, const struct kl__prefetched *rows, struct kl_err *err) {
+    if (rows != NULL) {
+        return rows->newest_seq > 0 ? KL_OK : KL_E_NOT_FOUND;
+    }
+
     struct kl_engine *e = x->run->engine;
     const struct kl_scope scope = kl_table_scope(x->plan->table, user, e->user_shards);
     struct kl__partition_at at = {.table = x->plan->table, .scope = &scope};
@@ -166,8 +181,12 @@ static enum kl_rc visit_account(struct each_user *x, struct kl_iter *it, struct 
 
     bool may_act = kl_auth_may_act_as(caller->user, caller->role, x->stmt->acts_for, user.id, user.role, NULL) == KL_OK;
     bool may_write = may_act || kl_role_is_admin(caller->role);
+    struct kl__write write = new_write(x);
+    if (kl_table_is_stored(x->plan->table)) {
+        KL_TRY(kl__workspace_prefetch(x->txn->ws, x->reader, x->plan->table, user.id, &write, err));
+    }
     if (x->plan->kind != KL_PLAN_INSERT) {
-        enum kl_rc rc = find_partition(x, user.id, err);
+        enum kl_rc rc = find_partition(x, user.id, write.prefetched, err);
         if (rc != KL_OK) {
             return kl_ignore_missing(rc);
         }
@@ -179,7 +198,7 @@ static enum kl_rc visit_account(struct each_user *x, struct kl_iter *it, struct 
     struct kl_slice claims;
     user.role = KL_ROLE_USER;
     KL_TRY(kl_user_claims(&user, &x->arena, &claims, err));
-    return run_as(x, user.id, claims, may_act, err);
+    return run_as(x, &write, user.id, claims, may_act, err);
 }
 
 /* Visits the accounts after the current position, up to the last one or to the end of the batch. */
@@ -195,33 +214,61 @@ static enum kl_rc run_for_accounts(struct each_user *x, struct kl_err *err) {
     bool is_full = false;
     enum kl_rc rc = KL_OK;
     struct kl_iter *it = kl_iter_new(x->run->engine->options.store, &options);
+    x->reader = kl__prefetcher_new(x->run->engine, x->plan->table->id, kl__workspace_snapshot(x->txn->ws));
     for (kl_iter_seek(it, kl_key_view(&next)); rc == KL_OK && !is_full && kl_iter_valid(it); kl_iter_next(it)) {
         rc = visit_account(x, it, err);
         is_full = x->batch != NULL && (x->n_users >= x->batch->max_users || kl_meter_since(begun) > BATCH_STEPS ||
                                           kl__workspace_bytes(x->txn->ws) > BATCH_BYTES);
     }
+    kl__prefetcher_free(x->reader);
     x->progress.is_complete = !kl_iter_valid(it);
     return kl_iter_end(it, rc, err);
 }
 
-/* Runs the INSERT once for each distinct _user of its rows. Each execution skips the rows of the other users. */
-static enum kl_rc run_for_owners(struct each_user *x, struct kl_err *err) {
-    struct kl_map done = {0};
-    enum kl_rc rc = KL_OK;
-    for (size_t i = 0; rc == KL_OK && i < x->stmt->bound.n_rows; i++) {
-        struct kl_slice user = kl_insert_owner_of(&x->stmt->bound, i);
-        struct kl_session session = x->stmt->session;
-        if (user.len == 0) {
-            rc = kl_fail(err, KL_E_INVALID_INPUT, "the _user of row %zu is not a user id", i + 1);
-        } else if (kl_map_put(&done, user, x) == NULL) {
-            rc = kl_engine_act_as(x->run->engine, &session, user, &x->arena, err);
-            if (rc == KL_OK) {
-                rc = run_as(x, user, session.claims, true, err);
-            }
+/* Sets next[i] to the index of the next row with the same _user as row i, or to 0 if there is none. */
+static void link_rows(const struct kl_bound *b, size_t *next) {
+    kl_auto_map latest = {0}; /* user -> the element of `next` for that user's latest row */
+    for (size_t i = 0; i < b->n_rows; i++) {
+        size_t *previous = kl_map_put(&latest, kl_insert_owner_of(b, i), &next[i]);
+        next[i] = 0;
+        if (previous != NULL) {
+            *previous = i;
         }
     }
-    kl_map_deinit(&done);
-    return rc;
+}
+
+/* Runs the INSERT once for each distinct _user, with that user's rows, in the order of the users' first rows. */
+static enum kl_rc run_for_owners(struct each_user *x, struct kl_err *err) {
+    static const size_t TAKEN = SIZE_MAX;
+    const struct kl_bound *b = &x->stmt->bound;
+    kl_autofree size_t *next = kl_xcalloc(2 * b->n_rows + 1, sizeof(*next));
+    size_t *own_rows = next + b->n_rows;
+    link_rows(b, next);
+
+    for (size_t first = 0; first < b->n_rows; first++) {
+        if (next[first] == TAKEN) {
+            continue;
+        }
+        const struct kl_slice user = kl_insert_owner_of(b, first);
+        if (user.len == 0) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "the _user of row %zu is not a user id", first + 1);
+        }
+
+        struct kl__write write = new_write(x);
+        write.own_rows = own_rows;
+        size_t row = first;
+        do {
+            const size_t following = next[row];
+            own_rows[write.n_own_rows++] = row;
+            next[row] = TAKEN;
+            row = following;
+        } while (row != 0);
+
+        struct kl_session session = x->stmt->session;
+        KL_TRY(kl_engine_act_as(x->run->engine, &session, user, &x->arena, err));
+        KL_TRY(run_as(x, &write, user, session.claims, true, err));
+    }
+    return KL_OK;
 }
 
 /* ---- the end of a COPY ---- */

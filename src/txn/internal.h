@@ -98,8 +98,7 @@ struct kl__workspace {
     struct kl__writer writer;
     /* private copies of the shards, which hold the transaction's changes; writer.n_own of them are in use */
     struct kl__shard *shards;
-    struct kl_arena arena; /* holds the entries of `partitions` */
-    struct kl__txn_partition *partitions;
+    struct kl__txn_partition *partitions; /* in writer.drain, so that the transaction's budget limits them */
     size_t n_partitions;
     struct kl_map partition_map; /* indexes `partitions` if there are many (partition.c) */
     struct kl__seq_set replaced; /* row versions replaced by the transaction's first n_noted row changes */

@@ -1,7 +1,9 @@
 /* Tracks the partitions that a transaction reads or writes, its read set in each, and its private copies of their
  * shards. */
+#include "base/self_check.h"
 #include "kv/key.h"
 #include "txn/internal.h"
+#include "txn/prefetched.h"
 #include "txn/validate.h"
 
 /* maximum number of the current request's changes to search; with more, every partition is assumed to be written */
@@ -88,7 +90,19 @@ struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id) {
     return s;
 }
 
+enum kl_rc kl__workspace_prefetch(const struct kl__workspace *ws, struct kl__prefetcher *reader,
+    const struct kl_table *t, struct kl_slice user, struct kl__write *write, struct kl_err *err) {
+    const struct kl_scope scope = kl_table_scope(t, user, ws->engine->user_shards);
+    write->prefetched_changes = ws->writer.n_changes;
+    return kl__txn_has_partition(ws, t, user) ? KL_OK : kl__prefetch(reader, &scope, &write->prefetched, err);
+}
+
 enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err) {
+    return kl__workspace_open_prefetched(ws, t, user, NULL, err);
+}
+
+enum kl_rc kl__workspace_open_prefetched(struct kl__workspace *ws, struct kl_table *t, struct kl_slice user,
+    const struct kl__prefetched *rows, struct kl_err *err) {
     KL_ASSERT(ws->snap != NULL);
     struct kl_table *now = kl_cat_table_by_id(ws->cat, t->id);
     struct kl__txn_partition *p = find_partition(ws, t, user);
@@ -99,14 +113,20 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     if (now == NULL) {
         return KL_E_STALE_PLAN;
     }
-    p = KL_ARENA_NEW(&ws->arena, struct kl__txn_partition);
-    struct kl_slice owner = kl_arena_dup(&ws->arena, user);
+    p = KL_ARENA_NEW(&ws->writer.drain, struct kl__txn_partition);
+    struct kl_slice owner = kl_arena_dup(&ws->writer.drain, user);
     if (p == NULL || (owner.ptr == NULL && user.len > 0)) {
         return kl_fail_memory(err);
     }
     *p = (struct kl__txn_partition){
         .table = now, .user = owner, .scope = kl_table_scope(now, owner, ws->engine->user_shards)};
-    KL_TRY(kl__txn_sync_partition(ws, p, ws->snap, err));
+    if (rows == NULL || kl_self_checks) {
+        KL_TRY(kl__txn_sync_partition(ws, p, ws->snap, err));
+        KL_ASSERT(rows == NULL || (p->seen == rows->newest_seq && p->watermark == 0));
+    } else {
+        p->horizon = kl__gc_horizon(ws->engine, now->id);
+        p->seen = rows->newest_seq;
+    }
     if (kl_clock_mono_ns() - ws->snap_ns > OLD_SNAPSHOT_NS) {
         p->horizon = 0; /* makes validation check whether tombstones newer than the snapshot have been removed */
     }

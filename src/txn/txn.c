@@ -10,8 +10,6 @@
 
 #include <stdlib.h>
 
-#define PARTITION_BYTES ((size_t)16 << 20)
-
 struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge) {
     struct kl__workspace *ws = kl_xcalloc(1, sizeof(*ws));
     ws->engine = e;
@@ -25,7 +23,6 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     ws->writer.record_locked_row = kl__txn_record_locked_row;
     ws->writer.charge_change = kl__txn_charge_change;
     ws->writer.own = ws->shards = kl_xmalloc(e->n_shards * sizeof(*ws->shards));
-    kl_arena_init(&ws->arena, PARTITION_BYTES);
     kl__writer_buffers_init(&ws->writer);
     ws->writer.drain.charge = ws->writer.scratch.charge = charge;
     kl_charge_begin(&ws->shared_charge, kl__workspace_budget(e, false), charge != NULL ? charge->user : KL_S(""));
@@ -54,7 +51,6 @@ static void free_workspace(struct kl__workspace *ws) {
     }
     kl_map_deinit(&ws->partition_map);
     kl__writer_buffers_deinit(&ws->writer);
-    kl_arena_deinit(&ws->arena);
     kl_cat_release(ws->cat);
     kl_catalog_close(ws->own);
     free(ws->shards);

@@ -47,6 +47,7 @@ enum kl__keys_time {
 };
 
 struct kl__dml;
+struct kl__prefetched;
 struct kl__rejected_rows;
 
 /* An INSERT, UPDATE, DELETE or MERGE, as a command for a writer. */
@@ -55,6 +56,13 @@ struct kl__write {
     struct kl__context *ctx;
     const struct kl_bound *bound;
     struct kl__rows *input_rows; /* input rows from the statement's query or from COPY, or NULL; owned */
+    /* If the rows of an INSERT name their _user, the indexes of those of the session's user; otherwise NULL. Borrowed. */
+    const size_t *own_rows;
+    size_t n_own_rows;
+    /* The rows of the partition in the snapshot (scan/prefetch.h), or NULL. They are valid while the writer has
+     * prefetched_changes changes. Borrowed. */
+    const struct kl__prefetched *prefetched;
+    size_t prefetched_changes;
     /* If set, an INSERT calls it to receive its input rows one at a time, so that the functions of its query see the
  * earlier rows. `input_rows` is then empty. */
     enum kl_rc (*stream_input)(struct kl__write *x, struct kl_sink *to, struct kl_err *err);
@@ -83,6 +91,8 @@ struct kl__write {
     /* Optional callback that adds operations to the batch that must be committed together with the rows. */
     enum kl_rc (*extend_batch)(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 };
+/* Returns the number of rows that an INSERT is known to have for the session's user. */
+size_t kl__write_n_rows(const struct kl__write *x);
 /* Frees the input rows, RETURNING rows and policy subquery results that the write owns. Idempotent. */
 void kl__write_deinit(struct kl__write *x);
 /* Runs the statement against the store and the writer's batch. Returns KL_E_CONFLICT if a row in input_rows has since

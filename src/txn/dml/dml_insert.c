@@ -392,14 +392,16 @@ static enum kl_rc try_input_row(struct inserting *in, const struct kl_val *input
 
 /* ---- all rows ---- */
 
+/* Inserts the rows of VALUES, or only the current user's if they name their _user. */
 static enum kl_rc insert_values(struct inserting *in) {
     struct kl__dml *d = in->dml;
     const struct kl_bound *b = d->cmd->bound;
-    for (size_t r = 0; r < b->n_rows; r++) {
+    for (size_t i = 0, n = kl__write_n_rows(d->cmd); i < n; i++) {
+        const size_t r = d->cmd->own_rows != NULL ? d->cmd->own_rows[i] : i;
         struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
-        KL_TRY(kl__dml_check_stop(d, r));
+        KL_TRY(kl__dml_check_stop(d, i));
         if (kl_insert_owners(b->plan)->rows != NULL && !kl_slice_eq(kl_insert_owner_of(b, r), d->user)) {
-            continue; /* the statement runs once for each user that its rows name */
+            continue; /* a row is never written to the partition of a user whom it does not name */
         }
         KL_TRY(kl_sql_insert_row(b, r, &d->ev, in->vals, d->err));
         KL_TRY(insert_row(in, r));
@@ -484,7 +486,7 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
     struct kl_arena *a = &d->writer->scratch;
     struct kl_key key;
     bool stream = d->table->type == KL_TABLE_STREAM;
-    size_t n = d->cmd->input_rows != NULL ? d->cmd->input_rows->n : d->cmd->bound->n_rows, cols = d->table->n_cols;
+    size_t n = kl__write_n_rows(d->cmd), cols = d->table->n_cols;
     struct inserting in = {
         .dml = d,
         .plan = d->cmd->bound->plan->insert,

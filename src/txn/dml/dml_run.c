@@ -19,6 +19,13 @@
 #include "txn/dml/trigger_queue.h"
 #include "txn/dml/work_limit.h"
 
+size_t kl__write_n_rows(const struct kl__write *x) {
+    if (x->input_rows != NULL) {
+        return x->input_rows->n;
+    }
+    return x->own_rows != NULL ? x->n_own_rows : x->bound->n_rows;
+}
+
 static size_t bytes_of_values(const struct kl_bound *b) {
     size_t bytes = 0;
     for (size_t i = 0; i < b->n_vals; i++) {
@@ -215,7 +222,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     }
 
     /* A rejected write uses no quota, so a user could repeat it endlessly while its triggers hold locks. */
-    size_t n_input = x->input_rows != NULL ? x->input_rows->n : x->bound->n_rows;
+    size_t n_input = kl__write_n_rows(x);
     if (inserts_all_values(x)) {
         KL_TRY(kl__quota_check_insert(w, x->ctx->session, t, x->stream_input != NULL ? 1 : n_input, err));
     }
@@ -230,7 +237,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
         KL_TRY(kl__check_disk_space(w->engine, err));
     }
 
-    KL_TRY(kl__dml_check_work_limit(w, t, n_input, bytes_of_values(x->bound)));
+    if (!kl__writer_may_wait(w)) { /* otherwise it has no limit, and may run once for each user in its values */
+        KL_TRY(kl__dml_check_work_limit(w, t, n_input, bytes_of_values(x->bound)));
+    }
     if (kl_table_is_stored(t)) {
         KL_TRY(
             kl__quota_begin(w, x->ctx->session, adds ? KL__QUOTA_ADD : KL__QUOTA_DELETE, x->ctx->until.cancelled, err));

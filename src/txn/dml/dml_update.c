@@ -11,6 +11,7 @@
 #include "storage/history/history.h"
 #include "storage/index/text.h"
 #include "storage/quota/quota.h"
+#include "storage/scan/prefetch.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/stream/rows.h"
 #include "topic_log/topic_log.h"
@@ -246,9 +247,32 @@ static void postpone_rest(struct match **link) {
     free(all);
 }
 
+/* Returns true if the prefetched rows are still those of the partition, and testing them is equivalent to the plan's
+ * scan. An index would return them in another order, and the scan handles functions that write. */
+static bool can_use_prefetched(const struct kl__dml *d) {
+    const struct kl__write *x = d->cmd;
+    const struct kl_plan *p = x->bound->plan;
+    return x->prefetched != NULL && x->prefetched_changes == d->writer->n_changes && x->unseen_seq == 0 &&
+           !(p->uses & KL_USES_STATEMENTS) && p->policy_filter == NULL && p->access.search == NULL &&
+           !kl_access_reads_entries(&p->access);
+}
+
+static enum kl_rc collect_prefetched(struct kl__dml *d, struct matches *m) {
+    const struct kl__prefetched *all = d->cmd->prefetched;
+    KL_TRY(kl__dml_check_stop(d, 0));
+    for (size_t i = 0; i < all->n; i++) {
+        KL_TRY(consider_row(d, all->rows[i].bytes, all->rows[i].seq, NULL, m));
+    }
+    return KL_OK;
+}
+
 /* Collects rows through the plan's index or scan, and then loads their bytes after the scan has been closed. */
 static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct matches *m) {
     const struct kl_plan *p = d->cmd->bound->plan;
+    if (can_use_prefetched(d)) {
+        return collect_prefetched(d, m);
+    }
+
     struct kl_source *src;
     struct kl_scan scan = {
         .table = d->table,
