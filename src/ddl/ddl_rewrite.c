@@ -12,6 +12,7 @@
 #include "sql/bind/stored_columns.h"
 #include "sql/sql.h"
 #include "storage/history/history.h"
+#include "storage/quota/survey.h"
 #include "txn/prefetched.h"
 #include "txn/validate.h"
 
@@ -24,6 +25,7 @@ struct rewrite {
     const struct kl_index *index;  /* index of `table` that is being created again */
     struct kl_bound update;        /* the UPDATE that is being executed, with one plan for all partitions */
     struct kl__prefetcher *reader; /* reads the rows for that UPDATE */
+    struct kl__quota_survey quotas;
 };
 
 /* ---- steps ---- */
@@ -113,6 +115,9 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
         rc = kl__workspace_open_prefetched(x->ddl->ws, plan->table, session.user, write.prefetched, err);
     }
     if (rc == KL_OK) {
+        rc = kl__quota_survey_user(&x->quotas, w, session.user, err);
+    }
+    if (rc == KL_OK) {
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope->shard), err);
     }
     const bool lacks_host = rc == KL_E_UNSUPPORTED && plan->uses & KL_USES_STATEMENTS;
@@ -155,6 +160,7 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
     x->reader = kl__prefetcher_new(x->ddl->run->engine, x->table->id, kl__workspace_snapshot(x->ddl->ws));
     const enum kl_rc rc = kl__ddl_each_partition(x->ddl, x->table->id, update_partition, x, err);
     kl__prefetcher_free(x->reader);
+    kl__quota_survey_deinit(&x->quotas);
     kl_bound_release(&x->update);
     return rc;
 }

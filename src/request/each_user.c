@@ -12,6 +12,7 @@
 #include "request/txn/execute.h"
 #include "sql/exec/trigger_session.h"
 #include "sql/plan/insert_owners.h"
+#include "storage/quota/survey.h"
 #include "storage/scan/tiers.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/open_copy.h"
@@ -36,7 +37,8 @@ struct each_user {
     struct kl__rows *returning;    /* RETURNING rows of all users, or NULL without that clause */
     struct kl_arena arena;         /* reset after each user */
     struct kl__prefetcher *reader; /* reads the target table while the accounts are visited */
-    size_t n_users;                /* number of users for whom the statement has run */
+    struct kl__quota_survey quotas;
+    size_t n_users; /* number of users for whom the statement has run */
 };
 
 /* ---- one user ---- */
@@ -195,6 +197,9 @@ static enum kl_rc visit_account(struct each_user *x, struct kl_iter *it, struct 
         x->progress.skipped++;
         return KL_OK;
     }
+    if (x->batch == NULL) { /* a job would read all accounts for each batch */
+        KL_TRY(kl__quota_survey_user(&x->quotas, x->run->writer, user.id, err));
+    }
     struct kl_slice claims;
     user.role = KL_ROLE_USER;
     KL_TRY(kl_user_claims(&user, &x->arena, &claims, err));
@@ -221,6 +226,7 @@ static enum kl_rc run_for_accounts(struct each_user *x, struct kl_err *err) {
                                           kl__workspace_bytes(x->txn->ws) > BATCH_BYTES);
     }
     kl__prefetcher_free(x->reader);
+    kl__quota_survey_deinit(&x->quotas);
     x->progress.is_complete = !kl_iter_valid(it);
     return kl_iter_end(it, rc, err);
 }

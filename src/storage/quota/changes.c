@@ -58,9 +58,7 @@ static void account_deinit(struct account *a) {
 
 /* ---- statements ---- */
 
-/* Returns the user's slot in the cache of users who have never had a storage quota, and sets *ret_stamp to the
- * value that the slot holds if this user is cached. */
-static _Atomic uint64_t *untracked_slot(struct kl_engine *e, struct kl_slice user, uint64_t *ret_stamp) {
+_Atomic uint64_t *kl__untracked_slot(struct kl_engine *e, struct kl_slice user, uint64_t *ret_stamp) {
     uint64_t hash = kl_slice_hash(user);
     *ret_stamp = hash + kl_tokens_changed_at(e->options.tokens, user);
     return &e->quotas->untracked[hash % KL__UNTRACKED_SLOTS];
@@ -79,7 +77,7 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
     struct kl__quota_changes *q = &w->quota;
     struct account a;
     uint64_t stamp;
-    _Atomic uint64_t *slot = untracked_slot(w->engine, s->user, &stamp);
+    _Atomic uint64_t *slot = kl__untracked_slot(w->engine, s->user, &stamp);
     q->is_tracked = false;
     q->obeys_table_quotas = kind != KL__QUOTA_DELETE && kl_session_obeys_quotas(s);
     q->measured_table = 0;
@@ -338,7 +336,7 @@ static enum kl_rc apply_to_tables(
 static enum kl_rc apply_deltas(struct account *a, struct kl__writer *w, const struct kl__quota_delta *deltas, size_t n,
     bool may_restart, struct kl_err *err) {
     uint64_t stamp;
-    _Atomic uint64_t *slot = untracked_slot(w->engine, a->own.user, &stamp);
+    _Atomic uint64_t *slot = kl__untracked_slot(w->engine, a->own.user, &stamp);
     bool reads_all = *slot != stamp, writes_own = false, writes_shared = false;
     if (reads_all) {
         KL_TRY(account_read(a, w, err));
@@ -423,7 +421,7 @@ enum kl_rc kl__quota_check(struct kl__writer *w, struct kl_slice user, uint64_t 
     struct account a;
     struct kl__usage usage;
     uint64_t stamp;
-    _Atomic uint64_t *slot = untracked_slot(w->engine, user, &stamp);
+    _Atomic uint64_t *slot = kl__untracked_slot(w->engine, user, &stamp);
     if (*slot == stamp) {
         return KL_OK;
     }

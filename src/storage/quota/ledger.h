@@ -91,6 +91,11 @@ int64_t kl__row_cost(struct kl_slice row);
 /* Returns the bytes charged for a file. */
 int64_t kl__file_cost(const struct kl_file_column_record *f);
 
+/* ---- changes.c ---- */
+/* Returns the user's slot in the cache of users who have never had a storage quota, and sets *ret_stamp to the
+ * value that the slot holds if this user is cached. */
+_Atomic uint64_t *kl__untracked_slot(struct kl_engine *e, struct kl_slice user, uint64_t *ret_stamp);
+
 /* ---- usage.c ---- */
 /* Sets *ret to the storage limit of the account with this id, or to 0 if it has no limit or does not exist. */
 enum kl_rc kl__quota_limit_of(struct kl_engine *e, struct kl_slice user, uint64_t *ret, struct kl_err *err);
