@@ -80,4 +80,78 @@ describe('a database with many users', { concurrency: false }, () => {
       (SELECT count(*)::int, count(DISTINCT link)::int, count(*) FILTER (WHERE n = id || _user)::int FROM mixed)`);
     assert.deepEqual(counts, [[44, 44, 44]]);
   });
+
+  test('updates the rows of users whose ids differ in length, in small, large and deleted partitions', async () => {
+    const all = (sql: string) => `EXECUTE AS ALL USERS (${sql})`;
+    await root.all(`CREATE USER TABLE sizes (id INT PRIMARY KEY, n INT DEFAULT 0, body TEXT);
+      ${all("INSERT INTO sizes (id) SELECT g FROM generate_series(1, 3) g WHERE CURRENT_USER ~ '^u.*[17]$'")};
+      ${all("INSERT INTO sizes (id) SELECT g FROM generate_series(4, 100) g WHERE CURRENT_USER = 'u17'")};
+      ${all("INSERT INTO sizes (_user, id, body) VALUES ('u27', 4, repeat('x', 40000))")};
+      ${all("DELETE FROM sizes WHERE id = 2 OR CURRENT_USER LIKE '%1'")};
+      BEGIN;
+      EXECUTE AS USER 'u37' (INSERT INTO sizes (id) VALUES (4));
+      ${all('UPDATE sizes SET n = n + 1 WHERE n = 0 AND id <> 3')};
+      ${all('UPDATE sizes SET n = n + 10 WHERE TRUE')};
+      COMMIT`);
+    assert.deepEqual(await root.rows(all('SELECT n, count(*)::int FROM sizes GROUP BY n ORDER BY n')), [
+      [10, 100],
+      [11, 100 + 97 + 1 + 1],
+    ]);
+  });
+
+  test('counts a write for all users toward the quotas of the few who have or had one', async () => {
+    const usage = async (user: string) =>
+      Number(
+        await root.value(`EXECUTE AS USER '${user}' (SELECT used_bytes FROM system.quotas WHERE table_name IS NULL)`),
+      );
+    await root.all(`CREATE USER TABLE counted (id INT PRIMARY KEY, body TEXT);
+      ALTER USER u998 SET STORAGE LIMIT 1000000; ALTER USER u999 SET STORAGE LIMIT 1000000;
+      EXECUTE AS USER 'u998' (INSERT INTO counted VALUES (0)); EXECUTE AS USER 'u999' (INSERT INTO counted VALUES (0))`);
+    const before = [await usage('u998'), await usage('u999')];
+    await root.all(`ALTER USER u999 SET STORAGE LIMIT NONE;
+      EXECUTE AS ALL USERS (INSERT INTO counted SELECT 1, repeat('x', 1000));
+      ALTER USER u999 SET STORAGE LIMIT 1000000`);
+    assert.ok((await usage('u998')) > before[0] + 1000);
+    assert.ok((await usage('u999')) > before[1] + 1000);
+  });
+});
+
+describe('a write to the partitions of all users', { concurrency: false }, () => {
+  const SIZES = [300, 1200];
+  const servers: Server[] = [];
+  const values = (users: number) =>
+    [1, 2].flatMap((id) => Array.from({ length: users }, (_, i) => `('u${i}', ${id}, ${id})`)).join();
+
+  before(async () => {
+    for (const users of SIZES) {
+      const server = await Server.start({ config: { 'storage.durability': 'async', 'storage.user_shards': 2 } });
+      servers.push(server);
+      await server.root().all(`${Array.from({ length: users }, (_, i) => `CREATE USER 'u${i}'`).join(';')};
+        CREATE USER TABLE t (id INT PRIMARY KEY, n INT) WITH (HISTORY = '1 day')`);
+    }
+  });
+  after(() => Promise.all(servers.map((server) => server.stop())));
+
+  // The number limits the work for each user, in seeks. It includes the test server's checks of the fast paths.
+  const statements: [string, number, (users: number) => string][] = [
+    ['INSERT', 9, (users) => `EXECUTE AS ALL USERS (INSERT INTO t (_user, id, n) VALUES ${values(users)})`],
+    ['a random default', 6, () => 'ALTER TABLE t ADD link UUID DEFAULT gen_random_uuid()'],
+    ['a serial column', 7, () => 'ALTER TABLE t ADD number SERIAL'],
+    ['UPDATE', 6, () => 'EXECUTE AS ALL USERS (UPDATE t SET n = n + 1 WHERE TRUE)'],
+    ['UPDATE by key', 6, () => 'BEGIN; EXECUTE AS ALL USERS (UPDATE t SET n = 0 WHERE id = 1); COMMIT'],
+    ['a migration', 13, () => 'BEGIN; ALTER TABLE t ADD CHECK (id > 0); CREATE UNIQUE INDEX ON t (n); COMMIT'],
+    ['USING', 24, () => "ALTER TABLE t ALTER n TYPE TEXT USING n || '.' DISCARD HISTORY"],
+    ['DELETE', 7, () => 'EXECUTE AS ALL USERS (DELETE FROM t WHERE TRUE)'],
+  ];
+  for (const [name, seeks, statement] of statements) {
+    test(`costs the same for each user at two sizes: ${name}`, async () => {
+      const steps: number[] = [];
+      for (const [i, server] of servers.entries()) {
+        const { threads } = await workOf(server, () => server.root().all(statement(SIZES[i])));
+        steps.push(Math.round((threads.loop + threads.query) / SIZES[i]));
+      }
+      const [small, large] = steps;
+      assert.ok(large < 1.2 * small && large < seeks * SEEK_STEPS, `${small} and ${large} steps for each user`);
+    });
+  }
 });
