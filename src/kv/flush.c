@@ -1,26 +1,34 @@
 /* Manual flushes, and the operations that include one: checkpoints and manual compactions. The functions can be called
  * from any thread. */
-#include "kv/internal.h"
+#include "kv/compact.h"
 #include "os/os.h"
 #include "os/pacing.h"
 #include <time.h>
 
-/* RocksDB's kForce, which also rewrites the last level. kForceOptimized would skip the output of a concurrent
- * compaction, which can contain deleted values if it began while a snapshot needed them. */
-#define FORCE_BOTTOMMOST 2
-#define SKIP_BOTTOMMOST 0 /* kSkip; the default would rewrite that level because of paced_compaction.c */
+#define FORCE_BOTTOMMOST 2     /* RocksDB's kForce, which also rewrites the last level */
+#define FORCE_OLD_BOTTOMMOST 3 /* kForceOptimized */
+#define SKIP_BOTTOMMOST 0      /* kSkip; the default would rewrite that level because of paced_compaction.c */
 #define FLUSH_POLL_MS 2
 #define FLUSH_TIMEOUT_MS 60000
 
-void kl_kv__compact(
-    struct kl_kv *s, rocksdb_column_family_handle_t *cf, struct kl_slice from, struct kl_slice to, bool force) {
+static void compact(
+    struct kl_kv *s, rocksdb_column_family_handle_t *cf, struct kl_slice from, struct kl_slice to, uint8_t bottommost) {
     rocksdb_compactoptions_t *o = rocksdb_compactoptions_create();
-    rocksdb_compactoptions_set_bottommost_level_compaction(o, force ? FORCE_BOTTOMMOST : SKIP_BOTTOMMOST);
+    rocksdb_compactoptions_set_bottommost_level_compaction(o, bottommost);
     kl_pacing_release();
     kl_kv__begin_manual_flush(s);
     rocksdb_compact_range_cf_opt(s->db, cf, o, from.ptr, from.len, to.ptr, to.len);
     kl_kv__end_manual_flush(s);
     rocksdb_compactoptions_destroy(o);
+}
+
+void kl_kv__compact(
+    struct kl_kv *s, rocksdb_column_family_handle_t *cf, struct kl_slice from, struct kl_slice to, bool force) {
+    compact(s, cf, from, to, force ? FORCE_BOTTOMMOST : SKIP_BOTTOMMOST);
+}
+
+void kl_kv__compact_once(struct kl_kv *s, enum kl_cf cf, struct kl_slice from, struct kl_slice to) {
+    compact(s, s->cf[cf], from, to, FORCE_OLD_BOTTOMMOST);
 }
 
 char *kl_kv__create_checkpoint(struct kl_kv *s, const char *path) {

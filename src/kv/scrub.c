@@ -8,11 +8,16 @@
  * A range compaction skips files that span the range but contain no key in it. Those files remain, and the scrub does
  * not wait for them.
  *
+ * A forced compaction writes the last level twice: when the upper levels are merged into it, and then by itself. The
+ * second time is needed only for files that an automatic compaction has put there meanwhile. If that compaction began
+ * while a snapshot needed the deleted values, its output has them. If it has only moved a file, the file still has its
+ * deletions, with their keys. A scrub writes the level once if it can exclude both.
+ *
  * RocksDB starts a new MANIFEST at the first change after the current one exceeds KL_KV__MANIFEST_BYTES. To force
  * this, the scrub flushes a table file with a single key of half that size, which is listed as both the first and the
  * last key. The key is written to the "default" column family, which holds no user data. */
 #include "kv/scrub.h"
-#include "kv/internal.h"
+#include "kv/compact.h"
 #include "kv/key.h"
 #include "os/os.h"
 
@@ -21,6 +26,8 @@
 #include <stdlib.h>
 #include <time.h>
 
+#define LAST_LEVEL 6
+#define COUNTS_PER_REWRITE 100 /* reading the deletion counts of this many files costs less than rewriting one */
 #define POLL_MS 20
 #define RETRY_MS 1000    /* interval between attempts to make RocksDB delete the old files */
 #define TIMEOUT_MS 60000 /* maximum time to wait for readers of the deleted data */
@@ -98,22 +105,54 @@ static bool is_scrubbed_entirely(enum kl_cf cf, const struct ranges *ranges) {
     return ranges->is_whole_store || cf == KL_CF_META || cf == KL_CF_LOG || (cf == KL_CF_DEAD && ranges->n > 0);
 }
 
+/* Returns true if a live file belongs to the column family, and may have deleted data. */
+static bool is_affected(const rocksdb_livefiles_t *live, int i, enum kl_cf cf, const struct ranges *ranges) {
+    if (!is_in_family(live, i, cf)) {
+        return false;
+    }
+    bool found = is_scrubbed_entirely(cf, ranges);
+    for (size_t k = 0; !found && k < ranges->n; k++) {
+        found = touches(live, i, &ranges->all[k]);
+    }
+    return found;
+}
+
 /* Adds to `f` the table files of a column family that may have deleted data. */
 static void add_tables(struct files *f, const struct kl_kv *s, enum kl_cf cf, const struct ranges *ranges) {
     const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
     for (int i = 0; i < rocksdb_livefiles_count(live); i++) {
-        if (!is_in_family(live, i, cf)) {
-            continue;
-        }
-        bool is_affected = is_scrubbed_entirely(cf, ranges);
-        for (size_t k = 0; !is_affected && k < ranges->n; k++) {
-            is_affected = touches(live, i, &ranges->all[k]);
-        }
-        if (is_affected) {
+        if (is_affected(live, i, cf, ranges)) {
             add_file(f, s, rocksdb_livefiles_name(live, i));
         }
     }
     rocksdb_livefiles_destroy(live);
+}
+
+/* Returns false if no file below level 0 can have a deletion in the ranges. RocksDB counts them per level. */
+static bool may_have_deletions(const struct kl_kv *s, enum kl_cf cf, const struct ranges *ranges) {
+    size_t n_last = 0, n_affected_last = 0, n_affected_middle = 0;
+    const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
+    for (int i = 0; i < rocksdb_livefiles_count(live); i++) {
+        const int level = rocksdb_livefiles_level(live, i);
+        n_last += level == LAST_LEVEL && is_in_family(live, i, cf);
+        if (level > 0 && is_affected(live, i, cf, ranges)) {
+            ++*(level == LAST_LEVEL ? &n_affected_last : &n_affected_middle);
+        }
+    }
+    rocksdb_livefiles_destroy(live);
+    if (n_affected_middle + n_affected_last == 0) {
+        return false;
+    }
+    if (n_affected_middle > 0 || n_last > COUNTS_PER_REWRITE * n_affected_last) {
+        return true;
+    }
+
+    kl_autofree char *name = kl_xprintf("rocksdb.aggregated-table-properties-at-level%d", LAST_LEVEL);
+    char *properties = rocksdb_property_value_cf(s->db, s->cf[cf], name);
+    const bool has_none = properties != NULL && strstr(properties, "# deletions=0;") != NULL &&
+                          strstr(properties, "# range deletions=0;") != NULL;
+    rocksdb_free(properties);
+    return !has_none;
 }
 
 /* Returns the last of the consecutive ranges from `first` on that are linked by common files. Compacting them
@@ -269,17 +308,40 @@ static enum kl_rc wait_for_obsolete_tables(struct kl_kv *s, const _Atomic bool *
     return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for obsolete files of the store to be released");
 }
 
-static enum kl_rc compact_family(
-    struct kl_kv *s, enum kl_cf cf, const struct ranges *ranges, const _Atomic bool *stop, struct kl_err *err) {
+static void compact_range(struct kl_kv *s, enum kl_cf cf, struct kl_slice from, struct kl_slice to, bool is_once) {
+    if (is_once) {
+        kl_kv__compact_once(s, cf, from, to);
+    } else {
+        kl_kv__compact(s, s->cf[cf], from, to, true);
+    }
+}
+
+static enum kl_rc compact_ranges(struct kl_kv *s, enum kl_cf cf, const struct ranges *ranges, bool is_once,
+    const _Atomic bool *stop, struct kl_err *err) {
     if (is_scrubbed_entirely(cf, ranges)) {
         KL_TRY(pause_ms(0, stop, err));
-        kl_kv__compact(s, s->cf[cf], KL_SLICE_NONE, KL_SLICE_NONE, true);
+        compact_range(s, cf, KL_SLICE_NONE, KL_SLICE_NONE, is_once);
         return KL_OK;
     }
     for (size_t first = 0, last; first < ranges->n; first = last + 1) {
         KL_TRY(pause_ms(0, stop, err));
         last = end_of_group(s, cf, ranges, first);
-        kl_kv__compact(s, s->cf[cf], ranges->all[first].from, kl_key_view(&ranges->all[last].to), true);
+        compact_range(s, cf, ranges->all[first].from, kl_key_view(&ranges->all[last].to), is_once);
+    }
+    return KL_OK;
+}
+
+/* Compacts the ranges in all column families. Call it after the older snapshots have ended. */
+static enum kl_rc compact_families(
+    struct kl_kv *s, const struct ranges *ranges, const _Atomic bool *stop, struct kl_err *err) {
+    bool is_once = false; /* no running compaction can have begun under one of those snapshots */
+    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
+        uint64_t running;
+        is_once |= rocksdb_property_int(s->db, "rocksdb.num-running-compactions", &running) == 0 && running == 0;
+        KL_TRY(compact_ranges(s, cf, ranges, is_once, stop, err));
+        if (is_once && may_have_deletions(s, cf, ranges)) {
+            KL_TRY(compact_ranges(s, cf, ranges, false, stop, err));
+        }
     }
     return KL_OK;
 }
@@ -296,9 +358,7 @@ static enum kl_rc scrub(struct kl_kv *s, const struct ranges *ranges, const _Ato
         add_tables(&old, s, cf, ranges);
     }
     uint64_t failures = kl_kv__background_errors(s);
-    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
-        KL_TRY(compact_family(s, cf, ranges, stop, err));
-    }
+    KL_TRY(compact_families(s, ranges, stop, err));
     if (s->cancels_compactions) {
         return kl_fail(err, KL_E_CANCELLED, "stopped");
     }

@@ -178,6 +178,52 @@ static void many_ranges(void **state) {
     assert_int_equal(files_with_secret(), 0);
 }
 
+/* Checks a file that has reached the last level while a snapshot needed its deleted values. */
+static void last_level_with_deleted_values(void **state) {
+    write_secrets();
+    struct kl_snapshot *snap = kl_snapshot_take(store);
+    delete_secrets();
+    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
+        kl_kv__compact(store, store->cf[cf], KL_SLICE_NONE, KL_SLICE_NONE, true);
+    }
+    kl_snapshot_release(store, snap);
+    assert_ok(kl_kv_scrub(store, &KL_S("u"), 1, NULL, NULL));
+    assert_int_equal(files_with_secret(), 0);
+}
+
+static size_t bytes_written(void) {
+    size_t bytes = 0;
+    FILE *io = fopen("/proc/self/io", "r");
+    assert_non_null(io);
+    assert_int_equal(fscanf(io, "rchar: %*u wchar: %zu", &bytes), 1);
+    fclose(io);
+    return bytes;
+}
+
+/* Adds a megabyte of incompressible rows to the last level, and returns the bytes that a later scrub writes. */
+static size_t grow_and_scrub(char prefix) {
+    static char value[64 << 10];
+    for (int i = 0; i < 16; i++) {
+        for (size_t k = 0; k < sizeof(value); k++) {
+            value[k] = (char)below(256);
+        }
+        commit(KL_CF_ROW, kl_slice((char[]){prefix, (char)i}, 2), kl_slice(value, sizeof(value)), false);
+    }
+    write_secrets();
+    assert_ok(kl_kv_scrub_all(store, NULL, NULL));
+    delete_secrets();
+
+    const size_t before = bytes_written();
+    assert_ok(kl_kv_scrub(store, &KL_S("u"), 1, NULL, NULL));
+    assert_int_equal(files_with_secret(), 0);
+    return bytes_written() - before;
+}
+
+static void rewrites_each_file_once(void **state) {
+    const size_t small = grow_and_scrub('a'), large = grow_and_scrub('z');
+    assert_in_range(large - small, 1 << 19, 3 << 19);
+}
+
 static int count_nonempty_memtables(void) {
     int n = 0;
     for (int i = 0; i <= KL_CF_COUNT; i++) {
@@ -204,6 +250,8 @@ int main(void) {
     seed_from_env();
     const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(scrub_removes_deleted_data, setup, teardown),
         cmocka_unit_test_setup_teardown(many_ranges, setup, teardown),
+        cmocka_unit_test_setup_teardown(last_level_with_deleted_values, setup, teardown),
+        cmocka_unit_test_setup_teardown(rewrites_each_file_once, setup, teardown),
         cmocka_unit_test_setup_teardown(flushes_select_all_families, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_readers, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_files_of_earlier_compactions, setup, teardown),
