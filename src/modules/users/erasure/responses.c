@@ -1,5 +1,6 @@
 /* Runs on a job's thread. */
 #include "modules/users/erasure/responses.h"
+#include "kv/advance.h"
 #include "kv/key.h"
 #include "modules/users/erasure/notes.h"
 #include "modules/users/erasure/readers.h"
@@ -90,7 +91,7 @@ static enum kl_rc commit_keys(struct sweep *x, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Erases the affected responses of all scopes, and seeks past the other kinds of records. */
+/* Erases the affected responses of all scopes, and skips the other kinds of records. */
 static enum kl_rc sweep_records(struct sweep *x, const struct kl_deadline *until, struct kl_err *err) {
     kl_auto_iter *it = kl_iter_new(x->engine->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD});
     for (kl_iter_seek_first(it); kl_iter_valid(it);) {
@@ -104,8 +105,8 @@ static enum kl_rc sweep_records(struct sweep *x, const struct kl_deadline *until
         }
         if (id != KL_IDEMPOTENCY_ID || !kl__owns_shard(x->engine, scope.shard)) {
             struct kl_key next;
-            kl_key_partition(&next, &scope, KL_MAX(id + 1, KL_IDEMPOTENCY_ID));
-            kl_iter_seek(it, kl_key_view(&next));
+            kl_key_partition(&next, &scope, id < KL_IDEMPOTENCY_ID ? KL_IDEMPOTENCY_ID : UINT32_MAX);
+            kl_iter_advance(it, kl_key_view(&next));
             continue;
         }
 
