@@ -16,7 +16,7 @@
 
 #include "kv/key.h"
 #include "modules/agents/calls.h"
-#include "storage/writer/due/due.h"
+#include "storage/writer/due/shared.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -30,6 +30,7 @@
 #define ERROR_MAX 720
 #define STEP_S 3600 /* calls that expire within this time are removed together */
 #define DROP_BATCH 1088
+#define LOGS_PER_COMMIT 16
 
 static_assert(DROP_BATCH * ROW_BYTES > KL_CALL_ARGUMENTS_MAX + 4096, "one step must free the space of any call");
 
@@ -354,13 +355,6 @@ enum kl_rc kl__calls_each(struct kl_engine *e, struct kl__call_filter of, struct
 
 /* ---- removing expired calls ---- */
 
-struct sweep {
-    struct kl__awaited awaited;
-    struct kl_slice user;
-    int64_t next_id; /* id of the oldest remaining call, or 0 */
-    bool more;
-};
-
 /* Deletes the usage records whose hour is over, including those of tokens that have since been dropped. */
 static enum kl_rc remove_usage(struct log *l, struct kl_err *err) {
     struct kl_key prefix;
@@ -383,38 +377,31 @@ static enum kl_rc remove_usage(struct log *l, struct kl_err *err) {
     return rc;
 }
 
-/* Removes one batch of expired calls, and the expired usage records after the last batch. */
-static enum kl_rc remove_expired(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct sweep *sweep = KL_CONTAINER_OF(c, struct sweep, awaited.cmd);
+static int64_t expiry_s(int64_t id) { return kl__due_round(kl_snowflake_ms(id) + KEEP_MS, STEP_S); }
+
+/* Removes one batch of expired calls, and the expired usage records after the last batch. The item is empty. */
+static enum kl_rc remove_expired(
+    struct kl__due_work *work, struct kl_slice item, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     struct trim x = {.before_ms = kl_clock_wall_ms() - KEEP_MS};
     struct kl_key k;
     struct log l;
-    if (kl__is_erased(w->engine, sweep->user)) {
-        sweep->more = false;
+    if (kl__is_erased(w->engine, work->scope.user)) {
         return KL_OK;
     }
-    KL_TRY(open_log(&l, sweep->user, w, s, &c->err));
-    KL_TRY(trim_oldest(&l, &x, &c->err));
-    sweep->more = x.n == DROP_BATCH;
-    sweep->next_id = x.next_id;
+    KL_TRY(open_log(&l, work->scope.user, w, s, err));
+    KL_TRY(trim_oldest(&l, &x, err));
+    work->has_more = x.n == DROP_BATCH;
+    work->next_s = x.next_id != 0 ? expiry_s(x.next_id) : 0;
     if (x.next_id != 0) {
         close_log(&l);
     } else {
         kl_batch_del(s->batch, KL_CF_DEAD, make_key(&k, &l.scope, 's', KL_SLICE_NONE));
     }
-    return sweep->more ? KL_OK : remove_usage(&l, &c->err);
+    return work->has_more ? KL_OK : remove_usage(&l, err);
 }
 
-static int64_t expiry_s(int64_t id) { return kl__due_round(kl_snowflake_ms(id) + KEEP_MS, STEP_S); }
-
 static enum kl_rc expire_calls(struct kl__due_work *work, struct kl_err *err) {
-    struct sweep sweep = {.user = work->scope.user, .more = true};
-    while (sweep.more && !work->engine->stopping) {
-        kl__awaited_init(&sweep.awaited, work->engine, work->scope.shard, remove_expired);
-        KL_TRY(kl__awaited_end(&sweep.awaited, kl__cmd_post(&sweep.awaited.cmd), err));
-    }
-    work->next_s = sweep.next_id != 0 ? expiry_s(sweep.next_id) : 0;
-    return KL_OK;
+    return kl__due_defer(work, KL_S(""), err);
 }
 
 static void schedule_call(const struct kl__due_record *record, struct kl__due_key *key) {
@@ -423,5 +410,9 @@ static void schedule_call(const struct kl__due_record *record, struct kl__due_ke
     }
 }
 
-const struct kl__due_task kl__calls_task = {
-    .action = "remove old calls", .cf = KL_CF_DEAD, .schedule = schedule_call, .run = expire_calls};
+const struct kl__due_task kl__calls_task = {.action = "remove old calls",
+    .cf = KL_CF_DEAD,
+    .schedule = schedule_call,
+    .run = expire_calls,
+    .apply_item = remove_expired,
+    .items_per_commit = LOGS_PER_COMMIT};

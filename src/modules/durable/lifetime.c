@@ -10,7 +10,7 @@
 #include "modules/durable/internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/user_records.h"
-#include "storage/writer/due/due.h"
+#include "storage/writer/due/shared.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/replicate.h"
 
@@ -167,36 +167,20 @@ void kl__durable_record_use(const struct kl__durable_scope *in, const char *path
 
 /* ---- removing expired streams ---- */
 
-struct sweep {
-    struct kl__awaited awaited;
-    struct kl__due_work *work;
-    struct kl__durable_scope in;
-    char paths[SWEEP_BATCH][KL_DURABLE_PATH_MAX + 1];
-    size_t n;
-};
-
-/* Removes the collected streams on the writer thread. Each is checked again, because it may have been used or recreated
- * since the scan. */
-static enum kl_rc remove_expired(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
-    const struct sweep *x = KL_CONTAINER_OF(c, struct sweep, awaited.cmd);
-    struct kl__durable_scope in = x->in;
+/* Removes a stream on the writer thread. It is checked again, because it may have been used or recreated since the
+ * scan. The item is the path with its NUL. */
+static enum kl_rc remove_expired(struct kl__due_work *work, struct kl_slice path, struct kl__writer *w,
+    struct kl__shard *shard, struct kl_err *err) {
+    const struct kl__durable_scope in = {.engine = work->engine, .scope = work->scope, .batch = shard->batch};
     struct kl_durable_stream s;
-    in.batch = shard->batch;
-    for (size_t i = 0; i < x->n && !kl__is_erased(w->engine, in.scope.user); i++) {
-        enum kl_rc rc = kl__durable_get(&in, x->paths[i], &s, &c->err);
-        KL_TRY(kl_ignore_missing(rc));
-        if (rc == KL_OK && kl__durable_has_ended(&s, kl_clock_wall_us())) {
-            KL_TRY(kl__durable_remove(&in, x->paths[i], &s, &c->err));
-        }
+    if (kl__is_erased(w->engine, in.scope.user)) {
+        return KL_OK;
     }
-    return KL_OK;
-}
-
-static enum kl_rc commit_expired(struct sweep *x, struct kl_err *err) {
-    kl__awaited_init(&x->awaited, x->in.engine, x->in.scope.shard, remove_expired);
-    enum kl_rc rc = kl__awaited_end(&x->awaited, kl__cmd_post(&x->awaited.cmd), err);
-    x->n = 0;
-    return rc;
+    enum kl_rc rc = kl__durable_get(&in, path.ptr, &s, err);
+    if (rc == KL_OK && kl__durable_has_ended(&s, kl_clock_wall_us())) {
+        return kl__durable_remove(&in, path.ptr, &s, err);
+    }
+    return kl_ignore_missing(rc);
 }
 
 /* Returns the due time for removing the stream, or 0 if it has forks or never expires. */
@@ -211,19 +195,19 @@ static int64_t removal_s(const struct kl_durable_stream *s) {
 /* Collects a stream for removal if it is deleted or expired and has no forks. A stream that has forks is removed
  * together with the last of them. */
 static enum kl_rc collect_expired(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
-    struct sweep *x = ctx;
+    struct kl__due_work *work = ctx;
     if (s->forks == 0 && kl__durable_has_ended(s, kl_clock_wall_us())) {
-        snprintf(x->paths[x->n++], sizeof(x->paths[0]), "%s", path);
-    } else if (removal_s(s) != 0) {
-        kl__due_again(x->work, removal_s(s));
+        return kl__due_defer(work, kl_slice(path, strlen(path) + 1), err);
     }
-    return x->n == SWEEP_BATCH ? commit_expired(x, err) : KL_OK;
+    if (removal_s(s) != 0) {
+        kl__due_again(work, removal_s(s));
+    }
+    return KL_OK;
 }
 
 static enum kl_rc expire_streams(struct kl__due_work *work, struct kl_err *err) {
-    struct sweep x = {.work = work, .in = {.engine = work->engine, .scope = work->scope}};
-    KL_TRY(kl__durable_each(&x.in, collect_expired, &x, err));
-    return x.n > 0 ? commit_expired(&x, err) : KL_OK;
+    const struct kl__durable_scope in = {.engine = work->engine, .scope = work->scope};
+    return kl__durable_each(&in, collect_expired, work, err);
 }
 
 static void schedule_stream(const struct kl__due_record *record, struct kl__due_key *key) {
@@ -234,5 +218,9 @@ static void schedule_stream(const struct kl__due_record *record, struct kl__due_
     }
 }
 
-const struct kl__due_task kl__streams_task = {
-    .action = "remove expired streams", .cf = KL_CF_DEAD, .schedule = schedule_stream, .run = expire_streams};
+const struct kl__due_task kl__streams_task = {.action = "remove expired streams",
+    .cf = KL_CF_DEAD,
+    .schedule = schedule_stream,
+    .run = expire_streams,
+    .apply_item = remove_expired,
+    .items_per_commit = SWEEP_BATCH};

@@ -21,6 +21,7 @@
 #include "storage/purge/purge.h"
 #include "storage/rpc/peers.h"
 #include "storage/scan/tiers.h"
+#include "storage/scan/user_records.h"
 #include "storage/writer/module.h"
 #include "storage/writer/scrubs.h"
 #include "topic_log/erasure.h"
@@ -147,13 +148,6 @@ static enum kl_rc purge_rows(void *ctx, const struct kl_scope *scope, struct kl_
     return kl__purge_dropped_columns(p->engine, p->table, scope, p->redactor.stop, err);
 }
 
-static enum kl_rc purge_history(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    const struct purge *p = ctx;
-    const struct kl__history_range range = {*scope, p->table->id, p->cut_us};
-    return kl__serves_shard(p->engine, scope->shard) ? kl__history_remove(p->engine, &range, p->redactor.stop, err)
-                                                     : KL_OK;
-}
-
 static enum kl_rc purge_uploads(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct purge *p = ctx;
     KL_TRY(kl_deadline_check(&p->until, err));
@@ -172,14 +166,15 @@ static enum kl_rc purge_table(struct purge *p, struct kl_table *t, struct kl_err
     struct kl_engine *e = p->engine;
     p->table = t;
     KL_TRY(run_command(p, apply_horizon, err));
-    KL_TRY(kl__each_partition_in(e, KL_CF_DEAD, KL_HISTORY_ID, purge_history, p, err));
+    KL_TRY(kl__history_remove(e, t, p->cut_us, p->redactor.stop, err));
     KL_TRY(kl_fault_check("purge.rows", err));
     KL_TRY(kl__each_partition(e, t->id, purge_rows, p, err));
     KL_TRY(kl__each_partition_in(e, KL_CF_IDX, t->id, purge_uploads, p, err));
     for (const struct kl_index *ix = t->indexes; ix < t->indexes + t->n_indexes; ix++) {
         if (ix->method == KL_INDEX_TEXT) {
             p->index = ix->id;
-            KL_TRY(kl__each_partition_in(e, KL_CF_IDX, ix->id, purge_postings, p, err));
+            KL_TRY(t->type == KL_TABLE_SHARED ? purge_postings(p, &KL__SHARED_SCOPE, err)
+                                              : kl__each_partition_in(e, KL_CF_IDX, ix->id, purge_postings, p, err));
         }
     }
     return KL_OK;

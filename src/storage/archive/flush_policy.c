@@ -10,13 +10,14 @@
  *
  * A check examines only candidates: the partitions that were written since the last check, and those that the due list
  * has found due. The candidates are in memory. With an interval, a partition's key stays on the due list until it is
- * archived. Without one, a restart postpones the check until the partition's next write. */
+ * archived, unless it is too small for that. Without one, a restart postpones the check until the partition's next
+ * write. */
 #include "catalog/account_table.h"
 #include "storage/archive/archive.h"
 #include "storage/files/garbage.h"
 #include "storage/files/storages.h"
 #include "storage/scan/tiers.h"
-#include "storage/writer/due/due.h"
+#include "storage/writer/due/shared.h"
 #include "storage/writer/timers.h"
 
 #include <stdio.h>
@@ -24,6 +25,7 @@
 
 #define TARGET "flush"
 #define IDLE_MS (30 * KL_US_PER_DAY / 1000)
+#define FEW_ROWS 32    /* stepping over this many rows is cheaper than a seek to the last one */
 #define IDLE_DIVISOR 8 /* an idle partition needs only this fraction of flush.min_bytes */
 
 /* Flush thresholds. A value of 0 disables that threshold. */
@@ -71,20 +73,35 @@ static int64_t old_at_s(const struct policy *p, int64_t written_ms) {
     return kl__due_round(written_ms + (int64_t)p->interval_s * 1000, p->interval_s / 10);
 }
 
-/* Applies the policy to the hot rows of a partition, of which it reads only as many as the thresholds require. */
+/* Returns true if a few steps show that the partition is too small to be due, even after it has become idle. */
+static bool is_too_small(const struct policy *p, struct kl_iter *it) {
+    const uint64_t most_rows = p->rows > 0 ? KL_MIN(p->rows - 1, (uint32_t)FEW_ROWS) : FEW_ROWS;
+    for (uint64_t n = 1, bytes = 0; kl_iter_valid(it); kl_iter_next(it), n++) {
+        bytes += kl_iter_value(it).len;
+        if (n > most_rows || bytes >= p->min_bytes / IDLE_DIVISOR) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Applies the policy to the hot rows of a partition, of which it reads only as many as the thresholds require. The
+ * iterator must be at the first row. */
 static struct verdict judge_rows(struct policy p, struct kl_iter *it) {
     int64_t now_ms = kl_clock_wall_ms();
-    kl_iter_seek_first(it);
     if (!kl_iter_valid(it)) {
         return (struct verdict){0};
     }
     int64_t first_ms = kl_snowflake_ms(kl_key_row_seq(kl_iter_key(it)));
+    bool is_old = p.interval_s > 0 && first_ms + (int64_t)p.interval_s * 1000 <= now_ms;
+    if (is_old && is_too_small(&p, it)) {
+        return (struct verdict){0}; /* only a write can change that, and schedules another check */
+    }
     kl_iter_seek_last(it);
     if (!kl_iter_valid(it)) {
         return (struct verdict){0};
     }
     int64_t idle_ms = kl_snowflake_ms(kl_key_row_seq(kl_iter_key(it))) + IDLE_MS;
-    bool is_old = p.interval_s > 0 && first_ms + (int64_t)p.interval_s * 1000 <= now_ms;
     if (idle_ms <= now_ms) {
         p.keep_rows = 0;
         p.min_bytes /= IDLE_DIVISOR;
@@ -109,18 +126,13 @@ static struct verdict judge_rows(struct policy p, struct kl_iter *it) {
     return (struct verdict){.next_s = is_old && idle_ms > now_ms ? kl__due_round(idle_ms, IDLE_MS / 10000) : 0};
 }
 
-static enum kl_rc check_partition(
-    struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, struct verdict *ret, struct kl_err *err) {
-    const struct kl__partition p = {.engine = e, .table = t, .scope = *scope};
-    struct kl_iter *it = kl__partition_iter(&p, KL_CF_ROW);
-    *ret = judge_rows(find_policy(e, t), it);
-    return kl_iter_end(it, KL_OK, err);
-}
-
 enum kl_rc kl__flush_due(
     struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, int64_t *ret_upto, struct kl_err *err) {
-    struct verdict verdict;
-    KL_TRY(check_partition(e, t, scope, &verdict, err));
+    const struct kl__partition p = {.engine = e, .table = t, .scope = *scope};
+    struct kl_iter *it = kl__partition_iter(&p, KL_CF_ROW);
+    kl_iter_seek_first(it);
+    const struct verdict verdict = judge_rows(find_policy(e, t), it);
+    KL_TRY(kl_iter_end(it, KL_OK, err));
     *ret_upto = verdict.upto;
     return KL_OK;
 }
@@ -155,11 +167,12 @@ static void schedule_flush(const struct kl__due_record *record, struct kl__due_k
 /* Makes the partition a candidate if it is due, and then runs again to verify that it was archived. */
 static enum kl_rc nominate_partition(struct kl__due_work *work, struct kl_err *err) {
     struct kl_engine *e = work->engine;
-    struct verdict verdict;
     if (e->options.flush_check_ms == 0) {
         return KL_OK;
     }
-    KL_TRY(check_partition(e, work->table, &work->scope, &verdict, err));
+    struct kl_iter *it = kl__due_seek(work, 0, work->table->id);
+    const struct verdict verdict = judge_rows(find_policy(e, work->table), it);
+    KL_TRY(kl_iter_status(it, err));
     work->next_s = verdict.next_s;
     if (verdict.upto != 0) {
         struct kl_key partition;

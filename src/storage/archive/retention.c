@@ -12,6 +12,8 @@
  * although its tombstones are kept for their full retention period. */
 #include "storage/archive/archive.h"
 #include "storage/scan/scan.h"
+#include "storage/writer/due/shared.h"
+#include "storage/writer/ranges.h"
 #include "storage/writer/scrubs.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/stream/rows.h"
@@ -19,7 +21,8 @@
 #include <stdlib.h>
 
 #define TARGET "retention"
-#define KEYS_PER_COMMAND 500
+#define TOMBSTONES_PER_ITEM 500
+#define ITEMS_PER_COMMIT 256
 #define KEY_BYTES (KL_TABLE_KEY_BYTES + 1)
 #define VALUE_BYTES 17
 
@@ -27,16 +30,6 @@ struct horizon {
     /* garbage-collection horizon, and the _seq up to which tombstones have been swept; swept <= seq */
     int64_t seq, swept;
 };
-/* A command that stores a table's garbage-collection horizon or removes tombstones. The background thread waits for its
- * commit. */
-struct step {
-    struct kl__awaited wait;
-    struct kl_slice put_key, put_value;
-    const struct kl_key *del;
-    size_t n_del;
-    int64_t scrub_s; /* time of the scrub that removes the tombstones from the files */
-};
-
 static struct kl_slice map_key(const uint32_t *table) { return kl_slice(table, sizeof(*table)); }
 
 static struct horizon find_horizon(struct kl_engine *e, uint32_t table) {
@@ -128,28 +121,6 @@ void kl__retention_free(struct kl_engine *e) {
     kl_map_deinit(&e->archive.gc_horizons);
 }
 
-/* ---- commands for the writer threads ---- */
-
-static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct step *st = KL_CONTAINER_OF(c, struct step, wait.cmd);
-    if (st->put_key.len > 0) {
-        kl_batch_put(s->batch, KL_CF_META, st->put_key, st->put_value);
-    }
-    for (size_t i = 0; i < st->n_del; i++) {
-        kl_batch_del(s->batch, KL_CF_ROW, kl_key_view(&st->del[i]));
-    }
-    if (st->n_del > 0) {
-        const struct kl__due_key scrub = kl__scrub_due_key(s->id, st->scrub_s);
-        kl__due_put(w->engine, &scrub);
-    }
-    return KL_OK;
-}
-
-static enum kl_rc run_step(struct kl_engine *e, uint16_t shard, struct step *st, struct kl_err *err) {
-    kl__awaited_init(&st->wait, e, shard, apply_step);
-    return kl__awaited_end(&st->wait, kl__cmd_post(&st->wait.cmd), err);
-}
-
 /* ---- removing tombstones ---- */
 
 static enum kl_rc advance_table(struct kl_engine *e, const struct kl_table *t, struct kl_err *err) {
@@ -161,8 +132,9 @@ static enum kl_rc advance_table(struct kl_engine *e, const struct kl_table *t, s
     /* Commit first: the in-memory value allows tombstones to be removed, so a crash must not be able to undo it. */
     char key[KEY_BYTES], value[VALUE_BYTES];
     struct horizon h = {KL_MAX(upto, kl__gc_horizon(e, t->id)), upto};
-    struct step raise = {.put_key = horizon_key(e, t->id, key), .put_value = horizon_value(h, value)};
-    KL_TRY(run_step(e, KL_SHARD_META, &raise, err));
+    kl_auto_batch *batch = kl_batch_new(e->options.store);
+    kl_batch_put(batch, KL_CF_META, horizon_key(e, t->id, key), horizon_value(h, value));
+    KL_TRY(kl__commit_batch(e, KL_SHARD_META, batch, err));
     raise_horizon(e, t->id, h);
     return KL_OK;
 }
@@ -190,29 +162,42 @@ static void schedule_tombstone(const struct kl__due_record *record, struct kl__d
     }
 }
 
-static enum kl_rc delete_keys(struct kl__due_work *work, const struct kl_key *keys, size_t n, struct kl_err *err) {
-    /* The keys are in ascending order. */
-    const struct kl_table *t = work->table;
-    const int64_t oldest_ms = kl_snowflake_ms(kl_key_row_seq(kl_key_view(&keys[0])));
-    KL_TRY(kl__retention_cover(work->engine, t, kl_key_row_seq(kl_key_view(&keys[n - 1])), err));
-    struct step step = {
-        .del = keys, .n_del = n, .scrub_s = kl__scrub_time_s(t, (oldest_ms + kl_table_retention_ms(t)) / 1000)};
-    return run_step(work->engine, work->scope.shard, &step, err);
+/* An item of the task. Only the used part of `seqs` is copied. */
+struct tombstones {
+    int64_t scrub_s;                   /* time of the scrub that removes them from the files */
+    int64_t seqs[TOMBSTONES_PER_ITEM]; /* in ascending order */
+};
+
+static enum kl_rc delete_tombstones(
+    struct kl__due_work *work, struct kl_slice item, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
+    struct tombstones x;
+    struct kl_key key;
+    memcpy(&x, item.ptr, item.len);
+    for (size_t i = 0; i < (item.len - sizeof(x.scrub_s)) / sizeof(*x.seqs); i++) {
+        kl_key_row(&key, &work->scope, work->key.id, x.seqs[i]);
+        kl_batch_del(s->batch, KL_CF_ROW, kl_key_view(&key));
+    }
+    const struct kl__due_key scrub = kl__scrub_due_key(s->id, x.scrub_s);
+    kl__due_put(w->engine, &scrub);
+    return KL_OK;
 }
 
-/* Removes a partition's expired tombstones, in commands of up to KEYS_PER_COMMAND keys. */
+static enum kl_rc defer_tombstones(struct kl__due_work *work, struct tombstones *x, size_t n, struct kl_err *err) {
+    const struct kl_table *t = work->table;
+    KL_TRY(kl__retention_cover(work->engine, t, x->seqs[n - 1], err));
+    x->scrub_s = kl__scrub_time_s(t, (kl_snowflake_ms(x->seqs[0]) + kl_table_retention_ms(t)) / 1000);
+    return kl__due_defer(work, kl_slice(x, sizeof(x->scrub_s) + n * sizeof(*x->seqs)), err);
+}
+
+/* Removes a partition's expired tombstones. */
 static enum kl_rc remove_tombstones(struct kl__due_work *work, struct kl_err *err) {
     const struct kl_table *t = work->table;
     int64_t upto = kl__expired_seq(t);
-    struct kl_key part;
-    struct kl_key *keys = kl_xmalloc(KEYS_PER_COMMAND * sizeof(*keys));
-    enum kl_rc rc = KL_OK;
+    struct tombstones x;
     size_t n = 0;
 
-    kl_key_partition(&part, &work->scope, t->id);
-    struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&part)};
-    struct kl_iter *it = kl_iter_new(work->engine->options.store, &o);
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it) && !work->engine->stopping; kl_iter_next(it)) {
+    struct kl_iter *it = kl__due_seek(work, 0, t->id);
+    for (; kl_iter_valid(it) && !work->engine->stopping; kl_iter_next(it)) {
         int64_t seq = kl_key_row_seq(kl_iter_key(it));
         if (!is_tombstone(kl_iter_key(it), kl_iter_value(it))) {
             continue;
@@ -221,26 +206,23 @@ static enum kl_rc remove_tombstones(struct kl__due_work *work, struct kl_err *er
             work->next_s = expiry_s(t, seq);
             break;
         }
-        kl_key_row(&keys[n++], &work->scope, t->id, seq);
-        if (n == KEYS_PER_COMMAND) {
-            rc = delete_keys(work, keys, n, err);
+        x.seqs[n++] = seq;
+        if (n == TOMBSTONES_PER_ITEM) {
+            KL_TRY(defer_tombstones(work, &x, n, err));
             n = 0;
         }
     }
-    rc = kl_iter_end(it, rc, err);
-
-    if (rc == KL_OK && n > 0) {
-        rc = delete_keys(work, keys, n, err);
-    }
-    free(keys);
-    return rc;
+    KL_TRY(kl_iter_status(it, err));
+    return n > 0 ? defer_tombstones(work, &x, n, err) : KL_OK;
 }
 
 const struct kl__due_task kl__tombstones_task = {.action = "remove old tombstones",
     .cf = KL_CF_ROW,
     .schedule = schedule_tombstone,
     .needs_table = true,
-    .run = remove_tombstones};
+    .run = remove_tombstones,
+    .apply_item = delete_tombstones,
+    .items_per_commit = ITEMS_PER_COMMIT};
 
 void kl__retention_advance(struct kl_engine *e) {
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);

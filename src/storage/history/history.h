@@ -205,14 +205,10 @@ void kl__history_complete_index(struct kl_engine *e);
 /* Makes the table's history, if it keeps one, start at *cut_us. If that is 0, first sets it to the time of the current
  * commit, which follows all earlier changes. Runs on writer thread 0. */
 void kl__history_cut(struct kl_engine *e, const struct kl_table *t, int64_t *cut_us);
-struct kl__history_range {
-    struct kl_scope scope;
-    uint32_t table;
-    int64_t upto_us; /* not after the start of the table's history */
-};
-/* Deletes the entries that the changes up to a time have for one partition. UNDO then rejects those changes. */
+/* Deletes the entries that the changes up to a time have for a table, in the shards that this group serves. UNDO then
+ * rejects those changes. The time must not be after the start of the table's history. */
 enum kl_rc kl__history_remove(
-    struct kl_engine *e, const struct kl__history_range *range, const _Atomic bool *stop, struct kl_err *err);
+    struct kl_engine *e, const struct kl_table *t, int64_t upto_us, const _Atomic bool *stop, struct kl_err *err);
 struct kl_redactor; /* catalog/redaction.h */
 /* Passes the row versions in the history of a SHARED table to the redactor, and removes those that it selects. */
 enum kl_rc kl__history_redact(struct kl_engine *e, uint32_t table, struct kl_redactor *r, struct kl_err *err);

@@ -5,10 +5,11 @@
  * Change records and each table's entries are removed from the oldest up to the first that must be retained. An agent's
  * change to a table with a shorter HISTORY therefore also retains the later entries, for at most its 7 days. */
 #include "catalog/redaction.h"
+#include "kv/advance.h"
 #include "kv/key.h"
 #include "storage/history/internal.h"
 #include "storage/scan/user_records.h"
-#include "storage/writer/due/due.h"
+#include "storage/writer/due/shared.h"
 #include "storage/writer/ranges.h"
 #include "storage/writer/shard_map.h"
 
@@ -21,6 +22,8 @@
 #define OPS_AT_ONCE 1000
 #define BYTES_AT_ONCE ((size_t)1 << 20)
 #define ARENA_BYTES ((size_t)256 << 20)
+
+enum { ENTRIES, RECORDS }; /* the slots of the due list's iterators */
 
 struct sweep {
     struct kl_engine *engine;
@@ -75,11 +78,9 @@ static bool is_below(struct kl_iter *it, const struct kl_key *to) {
     return kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl_key_view(to)) < 0;
 }
 
-/* Deletes the keys in [from, to), and leaves the iterator at the first key after that range. */
-static enum kl_rc remove_keys(
-    struct sweep *s, struct kl_iter *it, const struct kl_key *from, const struct kl_key *to, struct kl_err *err) {
-    size_t n = 0;
-    for (kl_iter_seek(it, kl_key_view(from)); n < SINGLE_KEYS && is_below(it, to); kl_iter_next(it), n++) {
+/* Deletes the keys from the iterator's position up to `to`, and leaves the iterator at the first key after them. */
+static enum kl_rc remove_until(struct sweep *s, struct kl_iter *it, const struct kl_key *to, struct kl_err *err) {
+    for (size_t n = 0; n < SINGLE_KEYS && is_below(it, to); kl_iter_next(it), n++) {
         kl_batch_del(s->batch, KL_CF_DEAD, kl_iter_key(it));
     }
     if (is_below(it, to)) {
@@ -89,18 +90,16 @@ static enum kl_rc remove_keys(
     return kl_iter_status(it, err);
 }
 
+/* Deletes the keys in [from, to), and leaves the iterator at the first key after that range. */
+static enum kl_rc remove_keys(
+    struct sweep *s, struct kl_iter *it, const struct kl_key *from, const struct kl_key *to, struct kl_err *err) {
+    kl_iter_seek(it, kl_key_view(from));
+    return remove_until(s, it, to, err);
+}
+
 static struct kl_iter *entries_iter(struct kl_engine *e, const struct kl_key *prefix, struct kl_snapshot *snap) {
     return kl_iter_new(
         e->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix), .snap = snap});
-}
-
-/* Deletes all of a table's history entries in one scope, and the records that retain the files of its old rows. */
-static enum kl_rc remove_table(
-    struct sweep *s, struct kl_iter *it, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
-    struct kl_key from, to;
-    kl__entries_key(&from, scope, table);
-    kl__entry_key(&to, scope, table, INT64_MAX);
-    return remove_keys(s, it, &from, &to, err);
 }
 
 /* ---- expired history ---- */
@@ -131,7 +130,7 @@ static enum kl_rc apply_raise(struct kl__cmd *c, struct kl__writer *w, struct kl
 }
 
 /* Advances the start of the table's history to its retention limit, so that queries reject earlier timestamps. Call
- * before deleting entries. Commits at most once per table and sweep. */
+ * before deleting entries. Commits at most once per table and second, because s->now_us is rounded. */
 static enum kl_rc raise_start(struct sweep *s, const struct kl_table *t, struct kl_err *err) {
     struct raising r = {.table = t->id, .start_us = s->now_us - kl__history_keep_us(t, false)};
     int64_t start_us;
@@ -164,6 +163,29 @@ static bool has_table(const struct kl__change_record *c, uint32_t table) {
     return i < c->n_tables;
 }
 
+/* Sets *ret_id to the id of the change record at the iterator or, if that is an undo marker, of the next one. Returns
+ * KL_E_NOT_FOUND at the end. */
+static enum kl_rc current_record(struct kl__history_reader *h, int64_t *ret_id, struct kl_err *err) {
+    for (; kl_iter_valid(h->records); kl_iter_next(h->records)) {
+        if (kl__is_record_key(kl_iter_key(h->records), &h->scope)) {
+            *ret_id = kl_key_row_seq(kl_iter_key(h->records));
+            return KL_OK;
+        }
+    }
+    KL_TRY(kl_iter_status(h->records, err));
+    return KL_E_NOT_FOUND;
+}
+
+/* Works like kl__record_before for seq + 1, but needs no backward seek if the oldest record contains `seq`. */
+static enum kl_rc find_record(
+    struct sweep *s, struct kl__history_reader *h, int64_t seq, int64_t *ret_id, struct kl_err *err) {
+    struct kl__change_record c;
+    h->records = kl__due_seek(s->work, RECORDS, KL_CHANGES_ID);
+    KL_TRY(current_record(h, ret_id, err));
+    KL_TRY(kl__record_decode(kl_iter_value(h->records), *ret_id, NULL, &c, err));
+    return c.id <= seq && seq <= c.last_seq ? KL_OK : kl__record_before(h, seq + 1, ret_id, err);
+}
+
 /* Sets *ret_upto to the highest _seq up to which the table's entries have expired, or to 0 if none have. `first` is the
  * _seq of the table's oldest entry. */
 static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, const struct kl_table *t, int64_t first,
@@ -173,11 +195,11 @@ static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, co
     /* Only group 0 can advance the start of the history, so the other groups retain what follows it. */
     bool obeys_start =
         !kl__owns_global_data(s->engine) && kl__history_start(s->engine, NULL, t->id, &start_us, err) == KL_OK;
-    enum kl_rc rc = kl__record_before(h, first + 1, &id, err);
+    enum kl_rc rc = find_record(s, h, first, &id, err);
     /* Treat a history entry without a change record as expired. This happens if an erasure rewrote the entry while the
      * sweep was removing the record. */
     *ret_upto = rc == KL_E_NOT_FOUND ? first : 0;
-    for (; rc == KL_OK; rc = kl__record_from(h, id + 1, &id, err)) {
+    for (; rc == KL_OK; kl_iter_next(h->records), rc = current_record(h, &id, err)) {
         kl_arena_reset(&s->arena);
         KL_TRY(kl__record_decode(kl_iter_value(h->records), id, &s->arena, &c, err));
         bool has_entries = has_table(&c, t->id);
@@ -206,7 +228,8 @@ static enum kl_rc find_cleanup(const struct kl__history_reader *h, uint32_t tabl
 }
 
 /* Deletes a table's expired entries in the reader's scope, or all of them if the table no longer exists and has no
- * cleanup record. Sets *ret_first to the _seq of the oldest remaining entry, or to INT64_MAX if there is none. */
+ * cleanup record. h->entries must be at the table's first key. Sets *ret_first to the _seq of the oldest remaining
+ * entry, or to INT64_MAX if there is none. */
 static enum kl_rc sweep_table(
     struct sweep *s, struct kl__history_reader *h, uint32_t table, int64_t *ret_first, struct kl_err *err) {
     const struct kl_table *t = kl_cat_table_by_id(h->cat, table);
@@ -214,20 +237,20 @@ static enum kl_rc sweep_table(
     int64_t upto = 0;
     *ret_first = INT64_MAX;
     s->table_next_s = s->work->now_s + KL__DUE_RETRY_S;
-    enum kl_rc rc = t == NULL ? find_cleanup(h, table, err) : KL_OK;
-    if (rc != KL_OK) {
-        return rc == KL_E_NOT_FOUND ? remove_table(s, h->entries, &h->scope, table, err) : rc;
-    }
     kl__entry_key(&from, &h->scope, table, 1);
     kl__entry_key(&end, &h->scope, table, INT64_MAX);
-    kl_iter_seek(h->entries, kl_key_view(&from));
+    enum kl_rc rc = t == NULL ? find_cleanup(h, table, err) : KL_OK;
+    if (rc != KL_OK) { /* the range includes the records that retain the files of old rows */
+        return rc == KL_E_NOT_FOUND ? remove_until(s, h->entries, &end, err) : rc;
+    }
+    kl_iter_advance(h->entries, kl_key_view(&from));
     if (t != NULL && is_below(h->entries, &end)) {
         KL_TRY(find_expired(s, h, t, kl_key_row_seq(kl_iter_key(h->entries)), &upto, err));
     }
     if (upto > 0) {
         KL_TRY(raise_start(s, t, err));
         kl__entry_key(&to, &h->scope, table, upto + 1);
-        KL_TRY(remove_keys(s, h->entries, &from, &to, err));
+        KL_TRY(remove_until(s, h->entries, &to, err));
     }
     *ret_first = is_below(h->entries, &end) ? kl_key_row_seq(kl_iter_key(h->entries)) : INT64_MAX;
     return kl_iter_status(h->entries, err);
@@ -262,16 +285,25 @@ static enum kl_rc sweep_index(struct sweep *s, struct kl_snapshot *snap, int64_t
 /* Deletes the change records before the one that contains the entry `first`, or all records if `first` is INT64_MAX.
  * The range never extends past the snapshot's last record, because new records are being added concurrently. */
 static enum kl_rc sweep_records(struct sweep *s, struct kl__history_reader *h, int64_t first, struct kl_err *err) {
-    struct kl_key from, to;
+    struct kl_key to;
     int64_t id;
-    enum kl_rc rc = kl__record_before(h, first == INT64_MAX ? first : first + 1, &id, err);
+    if (first == INT64_MAX && h->scope.kind != KL_SCOPE_SHARED) {
+        /* A few records are deleted without a search for the last one. */
+        h->records = kl__due_seek(s->work, RECORDS, KL_CHANGES_ID);
+        for (size_t n = 0; n < SINGLE_KEYS && kl_iter_valid(h->records); kl_iter_next(h->records), n++) {
+            kl_batch_del(s->batch, KL_CF_DEAD, kl_iter_key(h->records));
+        }
+        if (!kl_iter_valid(h->records)) {
+            return kl_iter_status(h->records, err);
+        }
+    }
+    enum kl_rc rc = find_record(s, h, first == INT64_MAX ? first - 1 : first, &id, err);
     if (rc != KL_OK) {
         return kl_ignore_missing(rc);
     }
     int64_t end = first == INT64_MAX ? id + 1 : id;
-    kl__record_key(&from, &h->scope, 0);
     kl__record_key(&to, &h->scope, end);
-    KL_TRY(remove_keys(s, h->records, &from, &to, err));
+    KL_TRY(remove_until(s, kl__due_seek(s->work, RECORDS, KL_CHANGES_ID), &to, err));
     return h->scope.kind == KL_SCOPE_SHARED ? sweep_index(s, h->snap, end, err) : KL_OK;
 }
 
@@ -280,8 +312,7 @@ static enum kl_rc sweep_tables(struct sweep *s, struct kl__history_reader *h, st
     int64_t oldest = INT64_MAX;
     struct kl_key next_table;
     uint32_t table;
-    for (kl_iter_seek_first(h->entries); kl_iter_valid(h->entries);
-         kl_iter_seek(h->entries, kl_key_view(&next_table))) {
+    for (; kl_iter_valid(h->entries); kl_iter_advance(h->entries, kl_key_view(&next_table))) {
         int64_t first;
         KL_TRY(kl__entry_key_table(kl_iter_key(h->entries), &h->scope, &table, err));
         KL_TRY(sweep_table(s, h, table, &first, err));
@@ -296,30 +327,25 @@ static enum kl_rc sweep_tables(struct sweep *s, struct kl__history_reader *h, st
     return sweep_records(s, h, oldest, err);
 }
 
-/* Removes the expired history of one scope, reading it at a new snapshot. */
-static enum kl_rc sweep_scope(struct sweep *s, const struct kl_scope *scope, struct kl_err *err) {
-    struct kl_engine *e = s->engine;
-    struct kl_key prefix;
-    KL_TRY(prepare_batch(s, scope->shard, err));
-    struct kl__history_reader h = {.engine = e, .scope = *scope, .snap = kl_snapshot_take(e->options.store)};
+/* Removes the expired history of one scope. The batch and the reader's iterators belong to the due list. */
+static enum kl_rc expire_history(struct kl__due_work *work, struct kl_err *err) {
+    struct sweep s = {.engine = work->engine,
+        .stop = &work->engine->stopping,
+        .batch = kl__due_batch(work),
+        .shard = work->scope.shard,
+        .now_us = work->now_s * KL_US_PER_SEC,
+        .work = work};
+    KL_TRY(prepare_batch(&s, s.shard, err));
+    struct kl__history_reader h = {.engine = s.engine, .scope = work->scope, .snap = kl__due_snapshot(work)};
     /* Acquire the catalog after taking the snapshot, so that a newly created table is never missing from it and
      * mistaken for a dropped one. */
-    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    kl_auto_cat *cat = kl_catalog_acquire(s.engine->options.catalog);
     h.cat = cat;
-    kl_key_partition(&prefix, scope, KL_HISTORY_ID);
-    h.entries = entries_iter(e, &prefix, h.snap);
-    enum kl_rc rc = sweep_tables(s, &h, err);
-    kl__history_reader_deinit(&h);
-    kl_cat_release(cat);
-    kl_snapshot_release(e->options.store, h.snap);
+    h.entries = kl__due_seek(work, ENTRIES, KL_HISTORY_ID);
+    kl_arena_init(&s.arena, ARENA_BYTES);
+    enum kl_rc rc = sweep_tables(&s, &h, err);
+    kl_arena_deinit(&s.arena);
     return rc;
-}
-
-static enum kl_rc expire_history(struct kl__due_work *work, struct kl_err *err) {
-    struct sweep s;
-    sweep_init(&s, work->engine, &work->engine->stopping);
-    s.work = work;
-    return sweep_end(&s, sweep_scope(&s, &work->scope, err), err);
 }
 
 /* Schedules the expiry of an entry, or of a change record in case it has no entries. */
@@ -354,36 +380,55 @@ void kl__history_complete_index(struct kl_engine *e) {
 
 /* ---- purging ---- */
 
-/* Deletes the range's entries. It ends at the snapshot's last entry, because new ones are being added concurrently. */
-static enum kl_rc remove_range(
-    struct sweep *s, struct kl__history_reader *h, const struct kl__history_range *range, struct kl_err *err) {
+struct purge {
+    struct sweep sweep;
+    uint32_t table;
+    int64_t upto_us;
+};
+
+/* Deletes the entries up to the purge's time. The range ends at the snapshot's last entry, because new ones are being
+ * added concurrently. */
+static enum kl_rc remove_range(struct purge *p, struct kl__history_reader *h, struct kl_err *err) {
     struct kl_key from, to;
     int64_t upto;
-    kl__entry_key(&from, &range->scope, range->table, 1);
-    kl__entry_key(&to, &range->scope, range->table, INT64_MAX);
+    kl__entry_key(&from, &h->scope, p->table, 1);
+    kl__entry_key(&to, &h->scope, p->table, INT64_MAX);
     kl__iter_before(h->entries, kl_key_view(&to));
     if (!kl_iter_valid(h->entries) || kl_slice_cmp(kl_iter_key(h->entries), kl_key_view(&from)) < 0) {
         return kl_iter_status(h->entries, err);
     }
     const int64_t last = kl_key_row_seq(kl_iter_key(h->entries));
-    KL_TRY(kl__changes_until(h, range->upto_us, &upto, err));
-    kl__entry_key(&to, &range->scope, range->table, KL_MIN(upto, last) + 1);
-    KL_TRY(prepare_batch(s, range->scope.shard, err));
-    return remove_keys(s, h->entries, &from, &to, err);
+    KL_TRY(kl__changes_until(h, p->upto_us, &upto, err));
+    kl__entry_key(&to, &h->scope, p->table, KL_MIN(upto, last) + 1);
+    return remove_keys(&p->sweep, h->entries, &from, &to, err);
+}
+
+/* Adds the deletion of one scope's entries to the purge's batch, reading them at a new snapshot. */
+static enum kl_rc purge_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct purge *p = ctx;
+    struct kl_engine *e = p->sweep.engine;
+    struct kl_key prefix;
+    if (!kl__serves_shard(e, scope->shard)) {
+        return KL_OK;
+    }
+    KL_TRY(prepare_batch(&p->sweep, scope->shard, err));
+    struct kl__history_reader h = {.engine = e, .scope = *scope, .snap = kl_snapshot_take(e->options.store)};
+    kl__entries_key(&prefix, scope, p->table);
+    h.entries = entries_iter(e, &prefix, h.snap);
+    enum kl_rc rc = remove_range(p, &h, err);
+    kl__history_reader_deinit(&h);
+    kl_snapshot_release(e->options.store, h.snap);
+    return rc;
 }
 
 enum kl_rc kl__history_remove(
-    struct kl_engine *e, const struct kl__history_range *range, const _Atomic bool *stop, struct kl_err *err) {
-    struct sweep s;
-    struct kl_key prefix;
-    sweep_init(&s, e, stop);
-    struct kl__history_reader h = {.engine = e, .scope = range->scope, .snap = kl_snapshot_take(e->options.store)};
-    kl__entries_key(&prefix, &range->scope, range->table);
-    h.entries = entries_iter(e, &prefix, h.snap);
-    enum kl_rc rc = remove_range(&s, &h, range, err);
-    kl__history_reader_deinit(&h);
-    kl_snapshot_release(e->options.store, h.snap);
-    return sweep_end(&s, rc, err);
+    struct kl_engine *e, const struct kl_table *t, int64_t upto_us, const _Atomic bool *stop, struct kl_err *err) {
+    struct purge p = {.table = t->id, .upto_us = upto_us};
+    sweep_init(&p.sweep, e, stop);
+    enum kl_rc rc = t->type == KL_TABLE_SHARED
+                        ? purge_scope(&p, &KL__SHARED_SCOPE, err)
+                        : kl__each_partition_in(e, KL_CF_DEAD, KL_HISTORY_ID, purge_scope, &p, err);
+    return sweep_end(&p.sweep, rc, err);
 }
 
 /* ---- erasing row versions in the shared scope ---- */

@@ -61,6 +61,22 @@ describe('the due list', { concurrency: true }, () => {
     await untilDone(server);
   });
 
+  test("a user's failure in a shared commit affects no other user, and is retried", async (t) => {
+    const { server, clock } = await start(t, { 'storage.user_shards': 1 }, 'due.item:2');
+    const root = server.root();
+    await root.all(`CREATE USER ann; CREATE USER bob; EXECUTE AS ALL USERS (INSERT INTO d.hot
+      SELECT 1 WHERE CURRENT_USER IN ('ann', 'bob'));
+      EXECUTE AS ALL USERS (DELETE FROM d.hot WHERE id = 1)`);
+    const count = (user: string) => root.value(`EXECUTE AS USER ${user} (SELECT count(*) FROM d.hot WHERE _deleted)`);
+    const remaining = async () => Number(await count('ann')) + Number(await count('bob'));
+    assert.equal(await remaining(), 2);
+    await clock.advance({ days: 8 }, server);
+    assert.equal(await remaining(), 1);
+    assert.match(server.log(), /could not remove old tombstones; will retry/);
+    await clock.advance({ hours: 1 }, server);
+    assert.equal(await remaining(), 0);
+  });
+
   test('a data directory from before the due list is scanned, even if the first scan crashes', {
     list: 'test-long',
   }, async (t) => {

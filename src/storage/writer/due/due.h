@@ -86,6 +86,9 @@ struct kl__due_work {
     const _Atomic bool *stop;
     int64_t now_s;
     int64_t next_s; /* output: the time at which the task must run again, or 0 */
+    bool has_more;  /* output: the task must run again as soon as its items are committed */
+    bool has_failed;
+    struct kl__due_shared *shared; /* see shared.h */
 };
 struct kl__due_task {
     const char *action; /* completes "could not ..." in the log */
@@ -101,6 +104,11 @@ struct kl__due_task {
     enum kl_rc (*run)(struct kl__due_work *work, struct kl_err *err);
     /* Optional. Does a small amount of work on the writer thread, in the commit that deletes the key. */
     enum kl_rc (*apply)(struct kl__due_work *work, struct kl_batch *batch, struct kl_err *err);
+    /* Optional. Applies an item of kl__due_defer (shared.h) on the writer thread. It must not use work->table, and is
+     * called again if the item of another key rolls the command back. */
+    enum kl_rc (*apply_item)(
+        struct kl__due_work *work, struct kl_slice item, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
+    unsigned items_per_commit; /* limits the time for which `apply_item` occupies the writer thread */
 };
 
 /* Rounds a time up to a multiple of step_s, and at least to the next second, so that nearby times share a key. */
@@ -151,7 +159,7 @@ enum kl_rc kl__due_resume(
     struct kl_engine *e, bool (*must_wait)(struct kl_engine *e, uint32_t table), struct kl_err *err);
 /* Continues the pending scan, if there is one, and yields like kl__due_run. */
 void kl__due_scan(struct kl_engine *e);
-/* Deletes the keys of the users in the map, who are being erased. Reads the whole list. */
+/* Deletes the keys of the users in the map, who are being erased. Reads their shards and the internal ones. */
 enum kl_rc kl__due_erase_users(struct kl_engine *e, const struct kl_map *users, struct kl_err *err);
 
 #endif

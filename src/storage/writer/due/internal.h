@@ -3,7 +3,7 @@
 #define KL_STORAGE_WRITER_DUE_INTERNAL_H
 
 #include "kv/key.h"
-#include "storage/writer/due/due.h"
+#include "storage/writer/due/shared.h"
 #include "storage/writer/walk.h"
 
 #define KL__DUE_SLICE_MS 100 /* time after which a timer of the due list yields the background thread */
@@ -15,6 +15,7 @@ struct kl__due_position {
     _Atomic int64_t claimed_s;
     _Atomic bool has_changed; /* a commit may have added keys since the last run */
     int64_t next_s;           /* otherwise, no key is due before this time; protected by the lane's lock */
+    bool has_backlog;         /* the last group was full, so more keys are probably due; protected by the lane's lock */
     int64_t run_ns;           /* monotonic time at which the last run began; protected by the lane's lock */
     struct kl_buf cursor;     /* the last key that was run, or empty; protected by the lane's lock */
 };
@@ -63,6 +64,23 @@ struct kl_iter *kl__due_iter(struct kl_engine *e, uint16_t shard);
 struct kl_scope kl__due_scope(const struct kl__due_key *key);
 /* Returns the part of the subject that may be a user id. */
 struct kl_slice kl__due_user(const struct kl__due_key *key);
+
+/* The resources that the keys of one kind in a group share (shared.h). The runner sets the first three fields. */
+struct kl__due_shared {
+    const struct kl__due_task *task;
+    struct kl__due_work *work; /* the group's array */
+    uint16_t shard;
+    struct kl_snapshot *snap;
+    struct kl_iter *iterators[KL__DUE_ITERATORS];
+    struct kl_batch *batch;
+    struct kl_buf items;
+    bool has_failed;       /* a commit has failed, so all keys must be retried */
+    struct kl_err failure; /* the last error */
+};
+/* Marks one key for a retry. */
+void kl__due_fail(struct kl__due_work *work, const struct kl_err *cause);
+/* Commits the remaining changes, and frees the resources. Records errors in `shared` and in the affected work. */
+void kl__due_shared_end(struct kl__due_shared *shared);
 
 /* Derives keys from a sequence of records. */
 struct kl__due_deriver {

@@ -2,7 +2,7 @@
  * retention lane in a timer with its own thread. Each handles a shard's keys in groups:
  *
  *   claim    The writer thread commits its pending writes, and gives all new keys a later time.
- *   run      The task of each key does its work.
+ *   run      The task of each key does its work. The keys of a kind share iterators and commits (shared.h).
  *   finish   One commit deletes the keys, and writes new ones for the work that remains or has failed.
  *
  * A crash before the last step repeats the group. */
@@ -15,8 +15,9 @@
 
 #define TARGET "due"
 #define ERASE_BYTES 65536 /* total size of the keys that an erasure deletes in one commit */
-#define GROUP_KEYS 64
-#define LOOKAHEAD_S 60 /* longest time for which an unchanged shard is skipped */
+#define GROUP_KEYS 256
+#define SLOW_GROUP_KEYS 64 /* in the lanes whose tasks may each take long */
+#define LOOKAHEAD_S 60     /* longest time for which an unchanged shard is skipped */
 #define BEHIND_S 60
 
 /* A storage can be unreachable for days, and hold the work of every user in the lanes that read files. */
@@ -31,15 +32,18 @@ struct group {
     uint16_t shard;
     int64_t now_s;
     size_t n;
-    struct kl_key keys[GROUP_KEYS];
-    struct kl__due_work work[GROUP_KEYS];
     const char *failed_action; /* the action of the last task that failed, or NULL */
     struct kl_err failure;
+    /* Only the first n elements are initialized, because most runs find no key. */
+    struct kl_key keys[GROUP_KEYS];
+    struct kl__due_work work[GROUP_KEYS];
 };
 
 static struct kl__due_position *position_of(const struct group *g) {
     return &g->engine->background.due->shards[g->shard].lanes[g->lane];
 }
+
+static size_t group_limit(const struct group *g) { return g->lane == KL__DUE_FAST ? GROUP_KEYS : SLOW_GROUP_KEYS; }
 
 static enum kl_rc run_command(struct group *g,
     enum kl_rc (*apply)(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s), struct kl_err *err) {
@@ -74,7 +78,7 @@ static enum kl_rc read_group(struct group *g, size_t limit, int64_t end_s, struc
         struct kl__due_work *work = &g->work[g->n];
         bytes->len = 0;
         kl_key_append(bytes, kl_slice_head(kl_iter_key(it), sizeof(bytes->data)));
-        *work = (struct kl__due_work){.engine = g->engine, .stop = g->stop, .now_s = g->now_s};
+        *work = (struct kl__due_work){.engine = g->engine, .stop = g->stop, .now_s = g->now_s, .has_more = true};
         if (!kl__due_decode(kl_key_view(bytes), &work->key)) {
             work->key.kind = 0;
         }
@@ -115,13 +119,17 @@ static void retry_later(struct group *g, struct kl__due_work *work, const struct
     g->failure = *cause;
 }
 
-/* Runs the group's keys of one kind. A key that fails does not affect the others. */
-static void run_kind(struct group *g, unsigned kind) {
+/* Runs the group's unfinished keys of one kind, and returns true if some have more work. A key that fails does not
+ * affect the others. */
+static bool run_kind(struct group *g, unsigned kind) {
     const struct kl__due_task *task = g->engine->background.due->tasks[kind];
+    struct kl__due_shared shared = {.task = task, .work = g->work, .shard = g->shard};
     for (struct kl__due_work *work = g->work; work < g->work + g->n && !*g->stop; work++) {
-        if (work->key.kind != kind || task->run == NULL) {
+        if (work->key.kind != kind || !work->has_more) {
             continue;
         }
+        work->has_more = false;
+        work->shared = &shared;
         struct kl_err err = {0};
         enum kl_rc rc = kl_fault_check("due.run", &err);
         if (rc == KL_OK && task->needs_table) {
@@ -130,9 +138,24 @@ static void run_kind(struct group *g, unsigned kind) {
             rc = task->run(work, &err);
         }
         if (rc != KL_OK) {
-            retry_later(g, work, &err);
+            kl__due_fail(work, &err);
         }
     }
+    kl__due_shared_end(&shared);
+
+    bool has_more = false;
+    for (struct kl__due_work *work = g->work; work < g->work + g->n; work++) {
+        if (work->shared == NULL) {
+            continue;
+        }
+        work->shared = NULL;
+        if (work->has_failed || shared.has_failed) {
+            work->has_more = false;
+            retry_later(g, work, &shared.failure);
+        }
+        has_more |= work->has_more;
+    }
+    return has_more;
 }
 
 /* Runs the tasks that work on the writer thread, and replaces each key with its successor, if it has one. */
@@ -152,9 +175,10 @@ static enum kl_rc apply_finish(struct kl__cmd *c, struct kl__writer *w, struct k
             retry_later(g, work, &err);
         }
         /* A key that an erasure has deleted in the meantime gets no successor. */
-        bool exists = kl_batch_get(s->batch, KL_CF_META, kl_key_view(&g->keys[i]), &w->value, &err) != KL_E_NOT_FOUND;
+        bool has_successor = work->next_s != 0 && kl_batch_get(s->batch, KL_CF_META, kl_key_view(&g->keys[i]),
+                                                      &w->value, &err) != KL_E_NOT_FOUND;
         kl_batch_del(s->batch, KL_CF_META, kl_key_view(&g->keys[i]));
-        if (work->next_s != 0 && exists) {
+        if (has_successor) {
             work->key.at_s = work->next_s;
             kl__due_put(w->engine, &work->key);
         }
@@ -174,7 +198,7 @@ static enum kl_rc find_work(struct group *g, bool *ret, struct kl_err *err) {
     if (g->now_s < at->claimed_s) {
         at->cursor.len = 0; /* the clock was set back, so the claim must be lowered even if no key is due */
         at->next_s = 0;
-    } else {
+    } else if (!at->has_backlog) {
         /* The internal shards also receive keys from the feed, which does not set has_changed. */
         bool has_changed = atomic_exchange(&at->has_changed, false) || g->shard < KL_SHARD_USER0;
         if (has_changed || at->cursor.len == 0 || at->next_s <= g->now_s) {
@@ -184,7 +208,7 @@ static enum kl_rc find_work(struct group *g, bool *ret, struct kl_err *err) {
         }
     }
     g->n = 0;
-    *ret = at->next_s <= g->now_s;
+    *ret = at->next_s <= g->now_s || at->has_backlog;
     return KL_OK;
 }
 
@@ -195,14 +219,17 @@ static enum kl_rc run_group(struct group *g, struct kl_err *err) {
     if (!has_work) {
         return KL_OK;
     }
+    position_of(g)->has_backlog = false;
     KL_TRY(run_command(g, apply_claim, err));
-    KL_TRY(read_group(g, GROUP_KEYS, g->now_s + 1, err));
+    KL_TRY(read_group(g, group_limit(g), g->now_s + 1, err));
     if (g->n == 0) {
         return KL_OK;
     }
 
     for (unsigned kind = 1; kind < KL__DUE_KINDS; kind++) {
-        run_kind(g, kind);
+        for (bool has_more = g->engine->background.due->tasks[kind]->run != NULL; has_more;) {
+            has_more = run_kind(g, kind);
+        }
     }
     if (*g->stop) {
         return KL_E_SHUTTING_DOWN; /* the tasks may have stopped early, so their keys must remain */
@@ -212,6 +239,7 @@ static enum kl_rc run_group(struct group *g, struct kl_err *err) {
     KL_TRY(run_command(g, apply_finish, err));
     kl_buf_clear(&position_of(g)->cursor);
     kl_buf_slice(&position_of(g)->cursor, kl_key_view(&g->keys[g->n - 1]));
+    position_of(g)->has_backlog = g->lane == KL__DUE_FAST && g->n == GROUP_KEYS;
     return KL_OK;
 }
 
@@ -228,7 +256,8 @@ static struct group *group_new(struct kl_engine *e, enum kl__due_lane lane, cons
             due->shards[i].lanes[lane].cursor.len = 0;
         }
     }
-    struct group *g = kl_xcalloc(1, sizeof(*g));
+    struct group *g = kl_xmalloc(sizeof(*g));
+    memset(g, 0, offsetof(struct group, keys));
     g->engine = e;
     g->lane = lane;
     g->stop = stop;
@@ -259,7 +288,7 @@ static bool run_lane(struct kl_engine *e, enum kl__due_lane lane, int64_t until_
             g->failure = err;
             g->n = 0;
         }
-        finished = g->n == GROUP_KEYS ? 0 : finished + 1;
+        finished = g->n == group_limit(g) ? 0 : finished + 1;
         yields = g->n > 0 && kl_clock_mono_ms() >= until_ms;
     }
     if (!yields) {
@@ -344,9 +373,19 @@ static enum kl_rc erase_in_shard(struct kl_engine *e, uint16_t shard, const stru
     return kl_iter_end(it, rc, err);
 }
 
+static bool is_shard_of_any(const struct kl_engine *e, unsigned shard, const struct kl_map *users) {
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {
+        if (kl_shard_of_user(kl_slice(en->key, en->key_len), e->user_shards) == shard) {
+            return true;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl__due_erase_users(struct kl_engine *e, const struct kl_map *users, struct kl_err *err) {
     for (unsigned shard = 0; shard < e->n_shards; shard++) {
-        if (kl__owns_shard(e, (uint16_t)shard)) {
+        if (kl__owns_shard(e, (uint16_t)shard) && (shard < KL_SHARD_USER0 || is_shard_of_any(e, shard, users))) {
             KL_TRY(erase_in_shard(e, (uint16_t)shard, users, err));
         }
     }
