@@ -8,6 +8,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { adjustableClock, type Clock } from '../../tests/it/lib/clock.js';
 import { untilErased } from '../../tests/it/lib/erasure.js';
+import { workSoFar } from '../../tests/it/lib/population.js';
+import { eventually } from '../../tests/it/lib/random.js';
 import { makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { load, userId } from '../lib/growth_data.js';
 
@@ -59,9 +61,26 @@ async function backUp(server: Server): Promise<void> {
   }
 }
 
-async function erase(server: Server): Promise<void> {
-  await server.root().ok(`DROP USER '${userId(3)}' IMMEDIATELY`);
-  await untilErased(server.root(), userId(3), HOUR_MS);
+async function erase(server: Server, index: number): Promise<void> {
+  await server.root().ok(`DROP USER '${userId(index)}' IMMEDIATELY`);
+  await untilErased(server.root(), userId(index), HOUR_MS);
+}
+
+/** Moves the clock past the retention of the history, and checks in a sample of users that the server removes it. */
+async function expire(server: Server, clock: Clock): Promise<void> {
+  const root = server.root();
+  const query = (i: number) => root.value(`EXECUTE AS USER '${userId(10 + i)}' (SELECT count(*) FROM system.changes)`);
+  const changes = async () => (await Promise.all(Array.from({ length: 50 }, (_, i) => query(i)))).map(Number);
+  assert.ok((await changes()).every((count) => count > 0));
+
+  const { commits } = await workSoFar(server);
+  clock.set(8 * 24);
+  await eventually(async () => assert.ok((await workSoFar(server)).commits > commits + 10));
+  await untilQuiet(server);
+
+  // A longer retention would show the changes that have expired, but are still stored.
+  await root.ok(`ALTER TABLE app.notes SET (HISTORY = '30 days')`);
+  assert.ok((await changes()).every((count) => count === 0));
 }
 
 // The jobs run in this order on one database, so those that change all rows come last.
@@ -107,12 +126,14 @@ const JOBS: Job[] = [
   }),
   one('SHARED: restore a table', `RESTORE TABLE app.plans FROM 'backups/all' INTO app.r2`, { prepare: backUp }),
   all('Restore a USER table', `RESTORE TABLE app.conversations FROM 'backups/all' INTO app.r3`, { prepare: backUp }),
-  one('Erase a user', erase, { target: 1 }),
+  // The first erasure also compacts the level 0 files of the load, which span all users.
+  one('Erase a user', (server) => erase(server, 3), { target: 1 }),
+  one('Erase a user again', (server) => erase(server, 4), { target: 1 }),
   all('Create an index', 'CREATE INDEX ON app.messages (sent_at)', { target: 2 }),
   all('Drop an index', 'DROP INDEX app.by_body', { prepare: 'CREATE INDEX by_body ON app.notes (body)' }),
   all('Add a check', 'ALTER TABLE app.messages ADD CHECK (conversation >= 0)'),
   all('Add a foreign key', 'ALTER TABLE app.messages ADD FOREIGN KEY (conversation) REFERENCES app.conversations'),
-  all('Expire history and responses', async (_, clock) => clock.jump({ days: 8 }), { target: 10 }),
+  all('Expire history and responses', expire, { target: 10 }),
   all('Add a random column', 'ALTER TABLE app.notes ADD link UUID DEFAULT gen_random_uuid()', { target: 4 }),
   all('Update a row of each user', `EXECUTE AS ALL USERS (UPDATE app.notes SET body = body || '.' WHERE id = 0)`),
   all('Purge a table', 'PURGE TABLE app.notes'),
