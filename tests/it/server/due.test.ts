@@ -71,9 +71,12 @@ describe('the due list', { concurrency: true }, () => {
     const remaining = async () => Number(await count('ann')) + Number(await count('bob'));
     assert.equal(await remaining(), 2);
     await clock.advance({ days: 8 }, server);
-    assert.equal(await remaining(), 1);
     assert.match(server.log(), /could not remove old tombstones; will retry/);
+    clock.set(-8 * 24); // Queries hide the tombstones that have expired, but are still stored.
+    assert.equal(await remaining(), 1);
+    clock.set(0);
     await clock.advance({ hours: 1 }, server);
+    clock.set(-8 * 24);
     assert.equal(await remaining(), 0);
   });
 

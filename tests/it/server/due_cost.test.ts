@@ -37,23 +37,20 @@ async function start(users: number) {
     const counts = await Promise.all(sessions.map(({ user }) => root.value(`EXECUTE AS USER '${user.id}' (${sql})`)));
     return counts.reduce<number>((total, count) => total + Number(count), 0);
   };
-  // A longer retention would show the changes that have expired, but are still stored.
-  const storedChanges = async () => {
-    await root.ok("ALTER TABLE notes SET (HISTORY = '30 days')");
-    return sum('SELECT count(*) FROM system.changes');
-  };
-  return { server, root, clock, sum, storedChanges };
+  return { server, root, clock, sum };
 }
 
 describe('work for many users', { concurrency: true }, () => {
   test('expiry needs no commit for each user', async () => {
     const expire = async (users: number) => {
-      const { server, clock, sum, storedChanges } = await start(users);
+      const { server, clock, sum } = await start(users);
       await using _ = server;
       const tombstones = () => sum('SELECT count(*) FROM drafts WHERE _deleted');
-      assert.deepEqual([await tombstones(), await sum('SELECT count(*) FROM system.changes')], [users, users]);
+      const changes = () => sum('SELECT count(*) FROM system.changes');
+      assert.deepEqual([await tombstones(), await changes()], [users, users]);
       const work = await storeWorkOf(server, () => clock.advance({ days: 8 }, server));
-      assert.deepEqual([await tombstones(), await storedChanges()], [0, 0]);
+      clock.set(-8 * 24); // Queries hide the tombstones and changes that have expired, but are still stored.
+      assert.deepEqual([await tombstones(), await changes()], [0, 0]);
       return work;
     };
     const [few, many] = await Promise.all([expire(FEW), expire(MANY)]);
