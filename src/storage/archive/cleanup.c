@@ -21,7 +21,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define TARGET "cleanup"
 /* The subject of a job states what its id is, if that is known. */
 #define USER_SUBJECT "user"
 #define INDEX_SUBJECT "index"
@@ -247,11 +246,9 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_tabl
         r.subject = kl_slice_str(is_index ? INDEX_SUBJECT : USER_SUBJECT);
     }
 
-    /* An erasure finds the dropped SHARED rows only through their jobs. Users cannot drop such tables. */
-    r.ignores_limit = t == NULL || kl_table_is_shared(t);
-    if (!kl__job_adopt(e->jobs, id, &r)) {
-        kl_log_warn(TARGET, "the data of dropped table or index %u will be removed at the next startup", table);
-    }
+    /* An erasure finds dropped rows only through their jobs, and ordinary users cannot define tables. */
+    r.ignores_limit = true;
+    KL_MUST(kl__job_adopt(e->jobs, id, &r));
 }
 
 /* Visits the id of each table or index that has a cleanup record. */
