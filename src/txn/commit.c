@@ -121,9 +121,9 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     kl__txn_drop_bulks(ws);
 
     /* History entries are operations of the private batches, so they must be added before those are sorted and written
-     * to files. */
-    if (ws->writer.journal != NULL) {
-        KL_TRY(kl__journal_put_entries(&ws->writer, &ws->shared_charge, err));
+     * to files. A workspace that is prepared again, after a costly validation, has them already. */
+    if (ws->writer.journal != NULL && !ws->prepared) {
+        KL_TRY(kl__txn_put_history(ws, err));
     }
     KL_TRY(kl__workspace_charge(ws, err));
     ws->prepared = true;

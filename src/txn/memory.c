@@ -3,6 +3,7 @@
 #include "base/budget_resize.h"
 #include "kv/batch_memory.h"
 #include "kv/commit_size.h"
+#include "storage/history/history.h"
 #include "topic_log/topic_log.h"
 #include "txn/internal.h"
 #include "txn/state.h"
@@ -74,6 +75,21 @@ static enum kl_rc check_process(size_t bytes, struct kl_err *err) {
     return with_hint(KL_E_TOO_LARGE, FEWER_ROWS, err);
 }
 
+static enum kl_rc check_batch_size(size_t bytes, struct kl_err *err) {
+    if (bytes <= BATCH_BYTES_MAX) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_TOO_LARGE, "the transaction writes more than %zu MiB", BATCH_BYTES_MAX >> 20);
+    return with_hint(KL_E_TOO_LARGE, "Change fewer rows in one transaction.", err);
+}
+
+/* Sets the error for a second charge of the transaction on the write budget, which has failed to hold `bytes`. */
+static enum kl_rc fail_addition(
+    const struct kl__workspace *ws, const struct kl_charge *c, size_t bytes, struct kl_err *err) {
+    const struct kl_charge *changes = ws->writer.drain.charge;
+    return fail_budget(c, bytes + (changes != NULL && changes->budget == c->budget ? changes->taken : 0), err);
+}
+
 /* ---- the changes ---- */
 
 static struct kl_commit_size total_size(const struct kl__workspace *ws) {
@@ -89,10 +105,7 @@ enum kl_rc kl__workspace_charge(struct kl__workspace *ws, struct kl_err *err) {
     struct kl_charge *c = ws->writer.drain.charge;
     const struct kl__writer *w = &ws->writer;
     m->uncharged_bytes = 0;
-    if (kl__workspace_bytes(ws) > BATCH_BYTES_MAX) {
-        kl_fail(err, KL_E_TOO_LARGE, "the transaction writes more than %zu MiB", BATCH_BYTES_MAX >> 20);
-        return with_hint(KL_E_TOO_LARGE, "Change fewer rows in one transaction.", err);
-    }
+    KL_TRY(check_batch_size(kl__workspace_bytes(ws), err));
 
     /* The charge never shrinks, because a rollback to a savepoint frees none of this memory. */
     size_t batch_bytes = 0;
@@ -102,13 +115,14 @@ enum kl_rc kl__workspace_charge(struct kl__workspace *ws, struct kl_err *err) {
     const size_t bytes = batch_bytes - KL_MIN(batch_bytes, (size_t)ws->shared_charge.bytes) +
                          w->n_changes * CHANGE_BYTES + w->n_commit_locks * sizeof(*w->commit_locks) +
                          ws->n_locked_rows * LOCKED_ROW_BYTES;
-    if (c == NULL || bytes <= m->charged_bytes) {
-        return KL_OK;
-    }
-    if (bytes + w->drain.used >= m->probed_bytes + PROBE_BYTES) {
+    const size_t all_bytes = bytes + (size_t)ws->shared_charge.bytes + w->drain.used;
+    if (c != NULL && all_bytes >= m->probed_bytes + PROBE_BYTES) {
         /* The batches and the list of changes at most double when they are full. */
         KL_TRY(check_process(batch_bytes + w->n_changes * sizeof(*w->changes), err));
-        m->probed_bytes = bytes + w->drain.used;
+        m->probed_bytes = all_bytes;
+    }
+    if (c == NULL || bytes <= m->charged_bytes) {
+        return KL_OK;
     }
     if (!kl_charge_add(c, bytes - m->charged_bytes)) {
         return kl__workspace_error(ws, KL_E_TOO_LARGE, err);
@@ -126,6 +140,12 @@ enum kl_rc kl__txn_charge_change(struct kl__writer *w, const struct kl_change *c
 
 /* ---- the commit ---- */
 
+enum kl_rc kl__txn_put_history(struct kl__workspace *ws, struct kl_err *err) {
+    struct kl_charge *c = &ws->shared_charge;
+    const enum kl_rc rc = kl__journal_put_entries(&ws->writer, c, err);
+    return rc != KL_OK && c->refused > 0 ? fail_addition(ws, c, c->refused, err) : rc;
+}
+
 /* Sets the size of the reservation for the commit. */
 static enum kl_rc reserve(struct kl__workspace *ws, size_t bytes, struct kl_err *err) {
     const struct kl_charge *changes = ws->writer.drain.charge;
@@ -137,7 +157,7 @@ static enum kl_rc reserve(struct kl__workspace *ws, size_t bytes, struct kl_err 
         kl_charge_begin(c, ws->engine->txn->long_writes, changes->user);
     }
     if (!kl_charge_resize(c, bytes)) {
-        return fail_budget(c, bytes + (changes->budget == c->budget ? changes->taken : 0), err);
+        return fail_addition(ws, c, bytes + ws->shared_charge.taken, err);
     }
     return bytes >= PROBE_BYTES ? check_process(bytes, err) : KL_OK;
 }
@@ -145,12 +165,14 @@ static enum kl_rc reserve(struct kl__workspace *ws, size_t bytes, struct kl_err 
 /* Reserves the memory for committing these operations through the memtables, and for the messages of the changes. */
 static enum kl_rc reserve_commit(struct kl__workspace *ws, struct kl_commit_size size, struct kl_err *err) {
     const struct kl__writer *w = &ws->writer;
-    size.bytes += kl_publisher_bytes(w->publisher);
+    size_t message_bytes = kl_publisher_bytes(w->publisher);
     for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
         if (kl_publisher_wants(w->publisher, c->table->id)) {
-            size.bytes += MESSAGE_BYTES + c->new_row.len + c->old_row.len;
+            message_bytes += MESSAGE_BYTES + c->new_row.len + c->old_row.len;
         }
     }
+    KL_TRY(check_batch_size(kl__workspace_bytes(ws) + message_bytes, err));
+    size.bytes += message_bytes;
     const size_t copies = COMMIT_COPIES + (ws->engine->cluster != NULL);
     return reserve(
         ws, copies * size.bytes + size.n_ops * COMMITTED_OP_BYTES + w->n_changing * sizeof(*w->changing), err);

@@ -14,6 +14,8 @@
 #define OLD_ROWS_BYTES_MAX ((size_t)512 << 20)             /* limits the old rows that one commit reads from storage */
 #define OLD_ROW_WAIT_NS ((int64_t)30 * 1000 * 1000 * 1000) /* limits the wait for the storage of an archived row */
 
+#define CHECKED_BYTES ((size_t)1 << 20)
+
 struct journal_scope {
     struct journal_scope *next;
     struct kl_scope scope;
@@ -463,6 +465,13 @@ static void put_marks(struct kl__writer *w) {
     }
 }
 
+/* Adds an entry to the charge, and checks the size of the whole transaction at intervals. */
+static enum kl_rc charge_entry(struct kl__writer *w, struct kl_charge *charge, size_t bytes, struct kl_err *err) {
+    const size_t before = (size_t)charge->bytes;
+    KL_TRY_ALLOC(kl_charge_add(charge, bytes), err);
+    return before / CHECKED_BYTES != (before + bytes) / CHECKED_BYTES ? w->charge_change(w, NULL, err) : KL_OK;
+}
+
 enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_charge *charge, struct kl_err *err) {
     struct kl__journal *j = w->journal;
     size_t max_changes = w->n_changes - j->first, n = 0;
@@ -502,7 +511,7 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_charge *charg
             rc = put_entry(w, &first, recorded[i], sources[i], &value, err);
         }
         if (rc == KL_OK && charge != NULL) {
-            rc = kl__charge_large_change(charge, value.len, err);
+            rc = charge_entry(w, charge, value.len, err);
         }
         kl_arena_rewind(&w->scratch, mark);
     }

@@ -42,13 +42,3 @@ enum kl_rc kl__entry_version(const struct kl__partition *p, int64_t entry_seq, i
     }
     return copy_row(row, arena, ret, err);
 }
-
-enum kl_rc kl__charge_large_change(struct kl_charge *shared, size_t bytes, struct kl_err *err) {
-    if (kl_charge_add(shared, bytes)) {
-        return KL_OK;
-    }
-    kl_fail(err, KL_E_TOO_LARGE, "the transaction's changes exceed the memory available for uncommitted changes");
-    kl_err_hint(err, "Change fewer rows in one transaction.");
-    kl_err_set_mark(err, KL_MARK_MEMORY);
-    return KL_E_TOO_LARGE;
-}

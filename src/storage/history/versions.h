@@ -12,8 +12,4 @@ enum kl_rc kl__stored_version(
 enum kl_rc kl__entry_version(const struct kl__partition *p, int64_t entry_seq, int64_t seq, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err);
 
-/* Adds a copy of a row to a transaction's charge on the budget of long writes. Returns an error with a hint if it does
- * not fit. */
-enum kl_rc kl__charge_large_change(struct kl_charge *shared, size_t bytes, struct kl_err *err);
-
 #endif
