@@ -10,11 +10,11 @@
 #include "ddl/ddl_internal.h"
 #include "sql/bind/table_expressions.h"
 #include "storage/index/vector.h"
+#include "txn/memory.h"
 
 #include <stdlib.h>
 
 #define CHECK_EVERY 256
-#define ENTRIES_BYTES ((size_t)128 << 20) /* memory limit for the entries of one partition */
 
 struct entries {
     struct kl__ddl *ddl;
@@ -23,13 +23,14 @@ struct entries {
     bool removes;              /* delete the primary key entries instead of writing them */
     bool only_checks;          /* encode the entries, but do not write them */
     const struct kl_scope *scope;
-    struct kl_arena arena;
+    struct kl_arena arena; /* the entries of one partition, which are charged to the transaction */
     struct entry {
+        struct entry *next;
         int64_t seq;
         struct kl_slice key;
         bool unique;
-    } * all;
-    size_t n, cap, n_visited;
+    } * first, **end;
+    size_t n_visited, n_written;
 };
 
 /* Encodes the key of a row's primary key entry into *ret. Fails if a key column is NULL. */
@@ -53,7 +54,7 @@ static enum kl_rc primary_key(
     return KL_OK;
 }
 
-/* Computes the index or primary key entry of one row and appends it to e->all. */
+/* Computes the index or primary key entry of one row and appends it to the list. */
 static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct entries *e = ctx;
     struct kl__writer *w = kl__writer_current();
@@ -76,16 +77,12 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     if (!entry.exists || e->only_checks) {
         return KL_OK;
     }
-    KL_GROW(e->all, e->cap, e->n + 1);
-    e->all[e->n++] = (struct entry){seq, kl_arena_dup(&e->arena, kl_key_view(&entry.key)), entry.sole};
-    if (e->all[e->n - 1].key.ptr == NULL) {
-        kl_fail(err, KL_E_TOO_LARGE, "table \"%s\" has too many rows to build an index inside a transaction",
-            e->table->qualified.ptr);
-        kl_err_hint(err, e->ddl->stmt->bound.plan->kind == KL_PLAN_ALTER_TABLE && e->ix != NULL
-                             ? "Drop the indexes on the column first, and create them again afterward."
-                             : "Create the index after COMMIT.");
-        return KL_E_TOO_LARGE;
-    }
+    struct entry *x = KL_ARENA_NEW(&e->arena, struct entry);
+    KL_TRY_ALLOC(x != NULL, err);
+    *x = (struct entry){.seq = seq, .key = kl_arena_dup(&e->arena, kl_key_view(&entry.key)), .unique = entry.sole};
+    KL_TRY_ALLOC(x->key.ptr != NULL, err);
+    *e->end = x;
+    e->end = &x->next;
     return KL_OK;
 }
 
@@ -133,19 +130,19 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
     struct entries *e = ctx;
     struct kl__partition_at at = {.table = e->table, .scope = scope};
     e->scope = scope;
-    e->n = 0;
+    e->first = NULL;
+    e->end = &e->first;
     kl_arena_reset(&e->arena);
     KL_TRY(kl__workspace_open(e->ddl->ws, e->table, scope->user, err));
     kl__workspace_reads(e->ddl->ws, e->table, scope->user);
     kl__workspace_set_source(e->ddl->ws, &at);
     KL_TRY(kl__each_row(e->ddl->run->engine, &at, add_row, e, err));
     struct kl_batch *b = kl__writer_shard(kl__writer_current(), scope->shard)->batch;
-    for (size_t i = 0; i < e->n; i++) {
-        if (e->ix != NULL) {
-            KL_TRY(put_entry(e, b, &e->all[i], err));
-        } else {
-            KL_TRY(put_key(e, b, &e->all[i], err));
+    for (const struct entry *x = e->first; x != NULL; x = x->next) {
+        if (++e->n_written % CHECK_EVERY == 0) {
+            KL_TRY(kl__workspace_charge(e->ddl->ws, err));
         }
+        KL_TRY(e->ix != NULL ? put_entry(e, b, x, err) : put_key(e, b, x, err));
     }
     return KL_OK;
 }
@@ -153,10 +150,11 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
 /* Writes the entries of all rows that the transaction sees. A concurrent write to the table before the commit is a
  * conflict, and the transaction has to start over. */
 static enum kl_rc put_entries(struct entries e, struct kl_err *err) {
-    kl_arena_init(&e.arena, ENTRIES_BYTES);
-    enum kl_rc rc = kl__ddl_each_partition(e.ddl, e.table->id, add_partition, &e, err);
+    const struct kl_arena *scratch = &kl__writer_current()->scratch;
+    kl_arena_init(&e.arena, scratch->limit);
+    e.arena.charge = scratch->charge;
+    const enum kl_rc rc = kl__ddl_each_partition(e.ddl, e.table->id, add_partition, &e, err);
     kl_arena_deinit(&e.arena);
-    free(e.all);
     return rc;
 }
 

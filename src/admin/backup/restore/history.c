@@ -11,11 +11,15 @@
 #include "kv/key.h"
 #include "storage/history/internal.h"
 
-#define BATCH_BYTES ((size_t)1 << 30)
+#define BATCH_BYTES_MAX ((size_t)1 << 30)
+/* The batches may use this fraction of the write budget, which must also hold the rows and the commit's copies. */
+#define BUDGET_SHARE 3
+#define CLUSTER_BUDGET_SHARE 6
 
 struct copying {
     struct kl__history_copy *copy;
     struct kl_batch *batch;
+    size_t max_bytes;        /* the size of `batch` beyond which the history is omitted */
     struct kl_iter *entries; /* the loaded table's holds and entries */
     struct kl_buf loaded_after, before, after, entry;
     uint64_t n_rows; /* number of entries that the target would retain */
@@ -78,7 +82,7 @@ static enum kl_rc copy_entry(struct copying *c, struct kl_err *err) {
     if (rc == KL_OK) {
         rc = convert_row(copy, after, x.seq, &c->after, err);
     }
-    if (rc == KL_E_TYPE || kl_batch_bytes(c->batch) > BATCH_BYTES || kl_fault("restore.history_size")) {
+    if (rc == KL_E_TYPE || kl_batch_bytes(c->batch) > c->max_bytes || kl_fault("restore.history_size")) {
         kl_err_clear(err);
         c->is_omitted = true;
         return KL_OK;
@@ -153,6 +157,16 @@ static void copy_holds(struct copying *c) {
     }
 }
 
+/* Returns the size up to which a shard's batch may grow, beside the transaction's other batches. */
+static size_t max_batch_bytes(const struct kl__writer *w, uint16_t shard) {
+    const size_t share = w->engine->cluster != NULL ? CLUSTER_BUDGET_SHARE : BUDGET_SHARE;
+    size_t bytes = KL_MIN(kl_charge_limit(w->drain.charge) / share, BATCH_BYTES_MAX);
+    for (size_t i = 0; i < w->n_own; i++) {
+        bytes -= w->own[i].id != shard ? KL_MIN(bytes, kl_batch_bytes(w->own[i].batch)) : 0;
+    }
+    return bytes;
+}
+
 enum kl_rc kl__restore_history(struct kl__history_copy *copy, struct kl_err *err) {
     const struct kl__restore_table *source = copy->source;
     struct kl_key prefix, first;
@@ -177,6 +191,7 @@ enum kl_rc kl__restore_history(struct kl__history_copy *copy, struct kl_err *err
     kl__entries_key(&prefix, copy->scope, copy->source->table->id);
     struct copying c = {.copy = copy,
         .batch = kl__writer_shard(copy->writer, copy->scope->shard)->batch,
+        .max_bytes = max_batch_bytes(copy->writer, copy->scope->shard),
         .entries = open_prefix(copy, &prefix)};
     enum kl_rc rc = KL_OK;
     kl_batch_save_point(c.batch);
