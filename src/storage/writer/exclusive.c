@@ -1,7 +1,7 @@
 /* Closed partitions, to which only one transaction may commit rows, and the tasks that wait for them (txn/hold.c).
  *
- * A transaction can close a partition of every user, so a writer keeps them in a digital search tree: at each level, one
- * bit of a partition's hash selects the child. The tree needs neither rebalancing nor memory of its own. */
+ * A transaction can close a partition of every user, so a writer keeps them in a digital search tree: at each level,
+ * one bit of a partition's hash selects the child. The tree needs neither rebalancing nor memory of its own. */
 #include "storage/writer/exclusive.h"
 #include "storage/writer/writer.h"
 

@@ -78,7 +78,7 @@ static enum kl_rc prepare_change(struct kl__dml *d, struct kl_change *c) {
     return kl_publisher_test(d->writer->publisher, c, &d->writer->drain, &d->cmd->ctx->steps, d->err);
 }
 
-/* Adds a prepared change to the writer's list. It shares its new row with the batch, unless that has a shortened one. */
+/* Adds a prepared change to the writer's list. It shares its new row with the batch, unless that was shortened. */
 static enum kl_rc add_change(struct kl__dml *d, struct kl_change *c) {
     struct kl__writer *w = d->writer;
     const struct kl_slice lent = d->lent_row;

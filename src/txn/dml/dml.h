@@ -56,7 +56,7 @@ struct kl__write {
     struct kl__context *ctx;
     const struct kl_bound *bound;
     struct kl__rows *input_rows; /* input rows from the statement's query or from COPY, or NULL; owned */
-    /* If the rows of an INSERT name their _user, the indexes of those of the session's user; otherwise NULL. Borrowed. */
+    /* If the rows of an INSERT name their _user, the indexes of the session user's rows; otherwise NULL. Borrowed. */
     const size_t *own_rows;
     size_t n_own_rows;
     /* The rows of the partition in the snapshot (scan/prefetch.h), or NULL. They are valid while the writer has
