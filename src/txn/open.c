@@ -54,7 +54,7 @@ static void drop_access(struct kl__open_access *access) {
 static void drop_workspace(struct kl__open_txn *t) {
     drop_access(&t->access);
     for (struct kl__open_savepoint *s = t->savepoints; s != NULL; s = s->below) {
-        kl__workspace_forget(t->ws, &s->at);
+        kl_catalog_state_release(&s->at.definitions); /* a commit may have discarded the batches' save points */
     }
     drop_savepoints(t, NULL);
     kl__open_copy_free(t);
