@@ -271,9 +271,10 @@ bool kl_publisher_reads_values(const struct kl_publisher *p, const struct kl_cha
     for (size_t k = find_routes(p, c->table->id); k < p->n_routes && p->routes[k].table->id == c->table->id; k++) {
         const struct route *r = &p->routes[k];
         bool has_values = r->source->payload != KL_PAYLOAD_KEY && !c->is_erasure;
+        const struct kl_verdicts *verdict = r->filter != NULL ? find_verdict(r, c) : NULL;
         bool reads = c->op == KL_CHANGE_UPDATE ? has_values && r->source->payload != KL_PAYLOAD_FULL
-                                               : has_values || (r->filter != NULL && find_verdict(r, c) == NULL);
-        if (reads && selects(r->source, c)) {
+                                               : has_values || (r->filter != NULL && verdict == NULL);
+        if (reads && selects(r->source, c) && (verdict == NULL || verdict->passes)) {
             return true;
         }
     }

@@ -167,7 +167,7 @@ static enum kl_rc reserve_commit(struct kl__workspace *ws, struct kl_commit_size
     const struct kl__writer *w = &ws->writer;
     size_t message_bytes = kl_publisher_bytes(w->publisher);
     for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
-        if (kl_publisher_wants(w->publisher, c->table->id)) {
+        if (kl_publisher_wants_change(w->publisher, c)) {
             message_bytes += MESSAGE_BYTES + c->new_row.len + c->old_row.len;
         }
     }

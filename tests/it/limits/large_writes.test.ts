@@ -52,11 +52,32 @@ test('a write beyond the budget fails with a hint, and releases its memory', { s
   assert.deepEqual(await check(server, writes.UPDATE, 1, 10_000), [undefined]);
 });
 
+test('a large transaction commits with a savepoint that it has not released', async () => {
+  await using server = await Server.start();
+  const root = server.root();
+  await filled({ server, root, table: 't', rows: 6000 });
+  for (const end of ['SAVEPOINT s', 'SAVEPOINT s; DELETE FROM t WHERE id > 1; ROLLBACK TO s']) {
+    await root.all(`BEGIN; UPDATE t SET room = room + 100 WHERE TRUE; ${end}; COMMIT`);
+  }
+  assert.equal(await root.value('SELECT count(*)::INT FROM t WHERE room = id % 100 + 200'), 6000);
+});
+
 const long = { list: 'test-long', skip: isSanitized } as const;
 
 test('the budget of a server of 512 MB holds an UPDATE of 80,000 rows', long, async () => {
   await using server = await start(512);
   assert.deepEqual(await check(server, writes.UPDATE, 1, 80_000), [undefined]);
+});
+
+test('the rows that a topic source excludes need no memory for messages', long, async () => {
+  await using server = await start(512);
+  const root = server.root();
+  await filled({ server, root, table: 't', rows: 30_000 }, "WITH (HISTORY = '1 day')");
+  await root.all(`CREATE TOPIC default.events;
+    ALTER TOPIC default.events ADD SOURCE t ON UPDATE WHERE id = 30000 WITH (payload = 'both');
+    UPDATE t SET room = room + 7 WHERE TRUE`);
+  const messages = await root.objects('CONSUME FROM default.events FROM EARLIEST');
+  assert.equal(messages.length, 1);
 });
 
 test('an index of many short rows in a transaction fails with a hint', long, async () => {
