@@ -5,6 +5,7 @@
 #include "os/memory_limit.h"
 
 #include <dirent.h>
+#include <malloc.h>
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -80,6 +81,14 @@ static bool leaves_reserve(uint64_t used, uint64_t bytes, uint64_t limit) {
     return limit == 0 || used + bytes <= limit - limit / 4; /* a limit of 0 means that the limit is unknown */
 }
 
+/* Checks the limit of `ulimit -d`, which also counts the freed memory within the heaps. That memory serves most
+ * allocations, but not large ones, so it may replace only half of the reserve. */
+static bool leaves_data_reserve(uint64_t used, uint64_t bytes) {
+    const uint64_t limit = own_limit(RLIMIT_DATA);
+    return leaves_reserve(used, bytes, limit) ||
+           leaves_reserve(used - KL_MIN(used, KL_MIN((uint64_t)mallinfo2().fordblks, limit / 8)), bytes, limit);
+}
+
 bool kl_process_may_grow(uint64_t bytes) {
     static _Atomic uint64_t max_resident; /* cached, because computing it reads several files */
     unsigned long long total, resident, shared, data;
@@ -92,10 +101,9 @@ bool kl_process_may_grow(uint64_t bytes) {
     if (max_resident == 0) {
         max_resident = resident_limit();
     }
-    return !known ||
-           (leaves_reserve((resident - shared) * page, bytes, max_resident) &&
-               leaves_reserve(data * page - KL_MIN(data * page, kl_os__stack_bytes()), bytes, own_limit(RLIMIT_DATA)) &&
-               leaves_reserve(total * page, bytes, own_limit(RLIMIT_AS)));
+    return !known || (leaves_reserve((resident - shared) * page, bytes, max_resident) &&
+                         leaves_data_reserve(data * page - KL_MIN(data * page, kl_os__stack_bytes()), bytes) &&
+                         leaves_reserve(total * page, bytes, own_limit(RLIMIT_AS)));
 }
 
 /* Returns the number of entries in a directory under /proc/self, or 0 if it cannot be read. */
