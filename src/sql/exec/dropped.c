@@ -19,8 +19,9 @@ enum kl_rc kl_dropped__check(const struct kl_val *vals, size_t n, struct kl_err 
         if (kl_val_is_dropped(&vals[i])) {
             kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "the value of column \"%s\" was not retained for a deleted row", vals[i].s);
-            kl_err_hint(err, "A large deletion, or one beyond a storage quota, drops long values. Omit the column, or "
-                             "exclude such rows by other columns. A table with HISTORY keeps all values for AS OF.");
+            kl_err_hint(err,
+                "A large deletion, one beyond a storage quota, or a later change of the column's type drops "
+                "values. Omit the column, or exclude such rows by other columns.");
             return KL_E_EXEC;
         }
     }
