@@ -583,6 +583,15 @@ static enum kl_rc on_change(
 
 static bool on_blocked(struct kl__erasure_hooks *h, int64_t seq, const struct kl_err *reason) { return false; }
 
+/* Implements kl__cascade.query. Only a request with an account hook can read a table that a restore has closed. */
+static enum kl_rc run_query(struct kl__cascade *c, struct kl_exec *exec, struct kl_err *err) {
+    const struct kl__erasure_statement *s = KL_CONTAINER_OF(c, struct erasure_cascade, cascade)->statement;
+    struct kl__account_hook hook = {.apply = add_nothing, .erasure = s->hooks};
+    kl__account_request_init(exec, &hook);
+    exec->session.role = s->role;
+    return kl__request_run_blocking(c->engine, exec, err);
+}
+
 static enum kl_rc write_children(
     struct kl__cascade *c, const struct kl_reference *r, struct kl_slice sql, struct kl_err *err) {
     struct erasure_cascade *x = KL_CONTAINER_OF(c, struct erasure_cascade, cascade);
@@ -597,15 +606,13 @@ static enum kl_rc erase(struct kl_engine *e, const struct kl__erasure_statement 
     if (s->cascades_from == NULL) {
         return run_erasure(e, s, err);
     }
-    const struct kl_session session = {.user = KL_S("root"),
-        .role = s->role,
-        .in_definer = true,
-        .ns = KL_S("default"),
-        .request_id = KL_S("erasure")};
+    const struct kl__batched_erasure *batched = KL_CONTAINER_OF(s, const struct kl__batched_erasure, statement);
     struct erasure_cascade x = {
-        .cascade = {.engine = e, .session = session, .is_erasure = true, .write = write_children},
+        .cascade =
+            {.engine = e, .is_erasure = true, .rule = &batched->rule, .query = run_query, .write = write_children},
         .hooks = {on_change, check_cascade, on_blocked},
-        .statement = s};
+        .statement = s,
+    };
     const struct kl_exec_part where = {s->condition, s->params, s->n_params};
     return kl__cascade_in_batches(&x.cascade, s->cascades_from, &where, err);
 }

@@ -1,24 +1,37 @@
 /* For each foreign key, a query finds the referencing rows, and statements write them by their _seq, so that they skip
  * a row that has changed since. Each query repeats the condition on the parent. The newest rows come first, because
- * they may reference older ones. A batch that is too large is halved, and a single row is split like the parent. */
+ * they may reference older ones. A batch that is too large is halved, and a single row is split like the parent.
+ *
+ * Before the first batch, a search follows the cascade level by level, as long as a protected row can lie ahead. The
+ * condition of a level contains that of the previous one, so that a concurrent update hides no subtree. */
 #include "engine/cascade.h"
+#include "catalog/domain.h"
 #include "engine/request_runner.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #define QUERY_ROWS 20000
 #define BATCH_ROWS 2000
 #define DEPTH_MAX 16
-#define PATHS_MAX 1000 /* the paths through the foreign keys that one search for protected rows may follow */
+#define LEVELS_MAX 32    /* the levels of a search for protected rows, each of which nests another subquery */
+#define QUERIES_MAX 1000 /* the queries of that search */
 #define QUERY_TIMEOUT_MS (120 * 1000)
+
+/* A list of _seq values. */
+struct seqs {
+    int64_t *all;
+    size_t n, cap;
+};
 
 struct splitting {
     struct kl__cascade *cascade;
     struct kl_cat *cat;
     struct kl_err *err;
-    unsigned depth, n_paths;
+    unsigned depth, n_queries;
     uint64_t n_written;
+    struct kl_map visited; /* table id -> owned struct seqs, ascending: the rows that the search has reached */
 };
 
 /* ---- statements ---- */
@@ -37,7 +50,7 @@ static void print_columns(const struct kl_table *t, const uint16_t *cols, size_t
     }
 }
 
-/* Appends the condition for the other rows that reference the rows for which `parents` holds. */
+/* Appends the condition for the rows that reference the rows for which `parents` holds. */
 static void print_children(const struct kl_reference *r, struct kl_slice parents, struct kl_buf *sql) {
     kl_buf_putc(sql, '(');
     print_columns(r->child, r->cols, r->key->n_cols, sql);
@@ -45,9 +58,15 @@ static void print_children(const struct kl_reference *r, struct kl_slice parents
     print_columns(r->parent, r->parent_cols, r->key->n_cols, sql);
     print_table(" FROM ", r->parent, sql);
     kl_buf_printf(sql, " WHERE %.*s)", KL_FMT(parents));
-    if (r->child == r->parent) {
-        kl_buf_printf(sql, " AND (%.*s) IS NOT TRUE", KL_FMT(parents));
-    }
+}
+
+/* Return the number and the positions of the columns that SET NULL or SET DEFAULT changes. */
+static size_t n_set_columns(const struct kl_reference *r) {
+    return r->key->rules.n_set > 0 ? r->key->rules.n_set : r->key->n_cols;
+}
+
+static const uint16_t *set_columns(const struct kl_reference *r) {
+    return r->key->rules.n_set > 0 ? r->set_cols : r->cols;
 }
 
 /* Appends the statement that runs the key's action for these rows, whose _seq values descend. */
@@ -55,9 +74,9 @@ static void print_action(const struct kl_reference *r, const int64_t *seqs, size
     const struct kl_key_rules *rules = &r->key->rules;
     const bool deletes = rules->on_delete == KL_KEY_CASCADE;
     print_table(deletes ? "DELETE FROM " : "UPDATE ", r->child, sql);
-    for (size_t i = 0; !deletes && i < (rules->n_set > 0 ? rules->n_set : r->key->n_cols); i++) {
+    for (size_t i = 0; !deletes && i < n_set_columns(r); i++) {
         kl_buf_puts(sql, i > 0 ? ", " : " SET ");
-        print_columns(r->child, rules->n_set > 0 ? &r->set_cols[i] : &r->cols[i], 1, sql);
+        print_columns(r->child, &set_columns(r)[i], 1, sql);
         kl_buf_puts(sql, rules->on_delete == KL_KEY_SET_NULL ? " = NULL" : " = DEFAULT");
     }
     kl_buf_printf(sql, " WHERE _seq >= %" PRId64 " AND _seq <= %" PRId64 " AND _seq IN (", seqs[n - 1], seqs[0]);
@@ -70,46 +89,47 @@ static void print_action(const struct kl_reference *r, const int64_t *seqs, size
 /* The result of a query. */
 struct found {
     struct kl_sink sink;
-    int64_t *seqs;
-    size_t n, cap;
+    struct seqs seqs;
 };
 
-static void found_deinit(struct found *f) { free(f->seqs); }
+static void found_deinit(struct found *f) { free(f->seqs.all); }
 #define AUTO_FOUND __attribute__((cleanup(found_deinit))) struct found
 
+static void add_seq(struct seqs *s, int64_t seq) {
+    KL_GROW(s->all, s->cap, s->n + 1);
+    s->all[s->n++] = seq;
+}
+
 static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    KL_CONTAINER_OF(sink, struct found, sink)->n = 0;
+    KL_CONTAINER_OF(sink, struct found, sink)->seqs.n = 0;
     return KL_OK;
 }
 
 static enum kl_rc add_row(struct kl_sink *sink, const struct kl_val *row, struct kl_err *err) {
-    struct found *f = KL_CONTAINER_OF(sink, struct found, sink);
-    KL_GROW(f->seqs, f->cap, f->n + 1);
-    f->seqs[f->n++] = row[0].i;
+    add_seq(&KL_CONTAINER_OF(sink, struct found, sink)->seqs, row[0].i);
     return KL_OK;
 }
 
-/* Finds the newest `limit` rows before `end_seq` that reference the parents. */
+/* Finds the other rows that reference the parents. `ending` is appended to the query's condition. */
 static enum kl_rc find_children(struct splitting *x, const struct kl_reference *r, const struct kl_exec_part *parents,
-    int64_t end_seq, size_t limit, struct found *ret) {
+    const char *ending, struct found *ret) {
     kl_auto_buf sql = {0};
     print_table("SELECT _seq FROM ", r->child, &sql);
     kl_buf_puts(&sql, " WHERE ");
     print_children(r, parents->sql, &sql);
-    kl_buf_printf(&sql, " AND _seq < %" PRId64 " ORDER BY 1 DESC LIMIT %zu", end_seq, limit);
+    if (r->child == r->parent) {
+        kl_buf_printf(&sql, " AND (%.*s) IS NOT TRUE", KL_FMT(parents->sql));
+    }
+    kl_buf_puts(&sql, ending);
     KL_TRY_ALLOC(!sql.failed, x->err);
 
     ret->sink = kl__discarding_sink();
     ret->sink.begin = begin_rows;
     ret->sink.row = add_row;
     const struct kl_exec_part part = {kl_buf_view(&sql), parents->params, parents->n_params};
-    struct kl_exec exec = {.session = x->cascade->session,
-        .parts = &part,
-        .n_parts = 1,
-        .sink = &ret->sink,
-        .sets_timeout = true,
-        .timeout_ms = QUERY_TIMEOUT_MS};
-    return kl__request_run_blocking(x->cascade->engine, &exec, x->err);
+    struct kl_exec exec = {
+        .parts = &part, .n_parts = 1, .sink = &ret->sink, .sets_timeout = true, .timeout_ms = QUERY_TIMEOUT_MS};
+    return x->cascade->query(x->cascade, &exec, x->err);
 }
 
 static bool is_suspended(const struct splitting *x, const struct kl_foreign_key *key) {
@@ -118,40 +138,136 @@ static bool is_suspended(const struct splitting *x, const struct kl_foreign_key 
 
 /* ---- protected rows ---- */
 
-/* The cascading keys that lead from the first parent to a table. */
-struct path {
-    const struct path *previous;
-    const struct kl_foreign_key *key;
-};
-
-static bool has_key(const struct path *path, const struct kl_foreign_key *key) {
-    return path != NULL && (path->key == key || has_key(path->previous, key));
+static int compare_seqs(const void *a, const void *b) {
+    const int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
+    return (x > y) - (x < y);
 }
 
-/* Returns KL_E_TOO_LARGE if a key without an action references the rows, or the rows to which they cascade. Follows a
- * cycle of keys only once. */
-static enum kl_rc check_unprotected(
-    struct splitting *x, const struct kl_table *t, const struct kl_exec_part *where, const struct path *path) {
+static void sort_seqs(struct seqs *s) {
+    if (s->n > 1) {
+        qsort(s->all, s->n, sizeof(*s->all), compare_seqs);
+    }
+}
+
+/* Removes the rows of `t` that the search has already reached from `rows`, and records the others. */
+static void keep_unvisited(struct splitting *x, const struct kl_table *t, struct seqs *rows) {
+    const struct kl_slice id = kl_slice(&t->id, sizeof(t->id));
+    struct seqs *visited = kl_map_get(&x->visited, id);
+    if (visited == NULL) {
+        visited = kl_xcalloc(1, sizeof(*visited));
+        kl_map_put(&x->visited, id, visited);
+    }
+
+    sort_seqs(rows);
+    const size_t n_before = visited->n;
+    size_t n_new = 0;
+    for (size_t i = 0, at = 0; i < rows->n; i++) {
+        while (at < n_before && visited->all[at] < rows->all[i]) {
+            at++;
+        }
+        if (at == n_before || visited->all[at] != rows->all[i]) {
+            add_seq(visited, rows->all[i]);
+            rows->all[n_new++] = rows->all[i];
+        }
+    }
+    rows->n = n_new;
+    if (n_before > 0 && n_new > 0) {
+        sort_seqs(visited);
+    }
+}
+
+static void forget_visited(struct splitting *x) {
+    const struct kl_map_entry *entry;
+    for (size_t it = 0; (entry = kl_map_next(&x->visited, &it)) != NULL;) {
+        free(((struct seqs *)entry->value)->all);
+        free(entry->value);
+    }
+    kl_map_deinit(&x->visited);
+}
+
+/* Returns true if a row that references a parent prevents its deletion. */
+static bool protects(const struct kl_reference *r) {
+    const struct kl_key_rules *rules = &r->key->rules;
+    if (rules->on_delete != KL_KEY_SET_NULL) {
+        return rules->on_delete == KL_KEY_NO_ACTION || rules->on_delete == KL_KEY_RESTRICT;
+    }
+    for (size_t i = 0; i < n_set_columns(r); i++) {
+        if (!kl_column_accepts_null(&r->child->cols[set_columns(r)[i]])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool is_restricted(const struct splitting *x, const struct kl_reference *r) {
+    const struct kl__cascade_rule *rule = x->cascade->rule;
+    return rule != NULL && r->key->rules.on_delete == KL_KEY_CASCADE && rule->applies(rule, r->child);
+}
+
+/* Sets *ret to true if the schema allows a protected row at the key or in its cascade. `seen` is the set of the ids of
+ * the tables that need not be examined again. */
+static enum kl_rc may_protect(struct splitting *x, const struct kl_reference *r, struct kl_map *seen, bool *ret) {
+    const struct kl_slice id = kl_slice(&r->child->id, sizeof(r->child->id));
+    if (is_suspended(x, r->key)) {
+        return KL_OK;
+    }
+    *ret = protects(r) || is_restricted(x, r);
+    if (r->key->rules.on_delete != KL_KEY_CASCADE || kl_map_put(seen, id, seen) != NULL) {
+        return KL_OK;
+    }
+    for (struct kl_referencing it = {0}; !*ret && kl_cat_next_referencing(x->cat, r->child, &it);) {
+        struct kl_reference next;
+        KL_TRY(kl_cat_reference(x->cat, it.child, it.key, &next, x->err));
+        KL_TRY(may_protect(x, &next, seen, ret));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fail_protected(struct splitting *x, const struct kl_reference *r) {
+    return kl_fail(x->err, KL_E_TOO_LARGE, "constraint \"%s\" may prevent the deletion", r->key->name);
+}
+
+/* Checks the rows that reference the parents through one key. Sets *ret_continues if the cascade reaches new rows,
+ * which ends the search even if rows reference each other. */
+static enum kl_rc check_key(
+    struct splitting *x, const struct kl_reference *r, const struct kl_exec_part *parents, bool *ret_continues) {
+    kl_auto_map seen = {0};
+    bool is_needed = false;
+    KL_TRY(may_protect(x, r, &seen, &is_needed));
+    if (!is_needed) {
+        return KL_OK;
+    }
+    if (x->depth > LEVELS_MAX || ++x->n_queries > QUERIES_MAX) {
+        return fail_protected(x, r);
+    }
+
+    AUTO_FOUND found = {0};
+    if (protects(r)) {
+        KL_TRY(find_children(x, r, parents, " LIMIT 1", &found));
+        return found.seqs.n > 0 ? fail_protected(x, r) : KL_OK;
+    }
+    KL_TRY(find_children(x, r, parents, "", &found));
+    keep_unvisited(x, r->child, &found.seqs);
+    *ret_continues = found.seqs.n > 0;
+    const struct kl__cascade_rule *rule = x->cascade->rule;
+    return *ret_continues && is_restricted(x, r) ? rule->check(rule, r, found.seqs.all, found.seqs.n, x->err) : KL_OK;
+}
+
+/* Returns an error if the matching rows of `t`, or the rows to which they cascade, may be protected. */
+static enum kl_rc check_unprotected(struct splitting *x, const struct kl_table *t, const struct kl_exec_part *where) {
     for (struct kl_referencing it = {0}; kl_cat_next_referencing(x->cat, t, &it);) {
-        if (is_suspended(x, it.key) || has_key(path, it.key)) {
-            continue;
-        }
         struct kl_reference r;
+        bool continues = false;
         KL_TRY(kl_cat_reference(x->cat, it.child, it.key, &r, x->err));
-        const enum kl_key_action action = it.key->rules.on_delete;
-        AUTO_FOUND found = {0};
-        if (action == KL_KEY_NO_ACTION || action == KL_KEY_RESTRICT) {
-            KL_TRY(find_children(x, &r, where, INT64_MAX, 1, &found));
-        }
-        if (found.n > 0 || ++x->n_paths > PATHS_MAX) {
-            return kl_fail(x->err, KL_E_TOO_LARGE, "constraint \"%s\" may prevent the deletion", it.key->name);
-        }
-        if (action == KL_KEY_CASCADE) {
+        KL_TRY(check_key(x, &r, where, &continues));
+        if (continues) {
             kl_auto_buf children = {0};
             print_children(&r, where->sql, &children);
             KL_TRY_ALLOC(!children.failed, x->err);
             const struct kl_exec_part part = {kl_buf_view(&children), where->params, where->n_params};
-            KL_TRY(check_unprotected(x, r.child, &part, &(struct path){path, it.key}));
+            x->depth++;
+            KL_TRY(check_unprotected(x, r.child, &part));
+            x->depth--;
         }
     }
     return KL_OK;
@@ -202,9 +318,12 @@ static enum kl_rc run_actions(struct splitting *x, const struct kl_table *t, con
         KL_TRY(kl_cat_reference(x->cat, it.child, it.key, &r, x->err));
         AUTO_FOUND found = {0};
         do {
-            KL_TRY(find_children(x, &r, where, found.n > 0 ? found.seqs[found.n - 1] : INT64_MAX, QUERY_ROWS, &found));
-            KL_TRY(write_rows(x, &r, found.seqs, found.n));
-        } while (found.n == QUERY_ROWS);
+            char ending[80];
+            snprintf(ending, sizeof(ending), " AND _seq < %" PRId64 " ORDER BY 1 DESC LIMIT %d",
+                found.seqs.n > 0 ? found.seqs.all[found.seqs.n - 1] : INT64_MAX, QUERY_ROWS);
+            KL_TRY(find_children(x, &r, where, ending, &found));
+            KL_TRY(write_rows(x, &r, found.seqs.all, found.seqs.n));
+        } while (found.seqs.n == QUERY_ROWS);
     }
     return KL_OK;
 }
@@ -217,7 +336,9 @@ enum kl_rc kl__cascade_in_batches(
         return KL_E_STALE_PLAN;
     }
     struct splitting x = {.cascade = c, .cat = cat, .err = err};
-    KL_TRY(check_unprotected(&x, current, where, NULL));
+    const enum kl_rc rc = check_unprotected(&x, current, where);
+    forget_visited(&x);
+    KL_TRY(rc);
     KL_TRY(run_actions(&x, current, where));
     return x.n_written > 0 ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "the deletion cannot be divided into batches");
 }

@@ -211,6 +211,12 @@ static enum kl_rc run_delete(
     return run_request(x, &(struct kl_exec_part){kl_buf_view(&sql), params, KL_LEN(params)}, err);
 }
 
+/* Implements kl__cascade.query. */
+static enum kl_rc run_query(struct kl__cascade *c, struct kl_exec *exec, struct kl_err *err) {
+    exec->session = session_of(KL_CONTAINER_OF(c, struct deletion, cascade));
+    return kl__request_run_blocking(c->engine, exec, err);
+}
+
 /* Implements kl__cascade.write. Returns KL_E_END if the deletions must pause, after which the next run continues. */
 static enum kl_rc write_children(
     struct kl__cascade *c, const struct kl_reference *r, struct kl_slice sql, struct kl_err *err) {
@@ -225,7 +231,7 @@ static enum kl_rc write_children(
 /* Deletes a found row whose cascade is too large for one transaction. */
 static enum kl_rc delete_in_batches(struct deletion *x, const struct found_row *row, struct kl_err *err) {
     const struct kl_val seq = kl_val_i64(row->seq);
-    x->cascade = (struct kl__cascade){.engine = x->work->engine, .session = session_of(x), .write = write_children};
+    x->cascade = (struct kl__cascade){.engine = x->work->engine, .query = run_query, .write = write_children};
     x->cascade_until_ms = kl_clock_mono_ms() + ROW_TIMEOUT_MS;
     KL_TRY(kl__cascade_in_batches(&x->cascade, x->table, &(struct kl_exec_part){KL_S("_seq = $1"), &seq, 1}, err));
     return run_delete(x, row, 1, false, err);

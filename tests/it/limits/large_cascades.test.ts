@@ -2,15 +2,17 @@
 // Options: { list: 'test-long', singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { adjustableClock } from '../lib/clock.js';
+import { awaitJob } from '../lib/cold.js';
 import { erase } from '../lib/erasure.js';
 import type { Client } from '../lib/http.js';
 import { withMemory } from '../lib/memory_limit.js';
 import { eventually } from '../lib/random.js';
-import { isSanitized, Server } from '../lib/server.js';
+import { isSanitized, makeTempDir, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
-const ROWS = 50_000;
+const ROWS = 80_000;
 const ANN = '00000000-0000-4000-8000-000000000001';
+const BOB = '00000000-0000-4000-8000-000000000002';
 const wrapper = withMemory(256);
 const config = { 'server.workers': 2, 'execution.writers': 1, 'auth.jwt_expiry_hours': 1000 };
 
@@ -21,11 +23,14 @@ const children = `
   CREATE TABLE links (id INT PRIMARY KEY, room INT REFERENCES rooms ON DELETE SET NULL);
   CREATE TABLE holds (thread INT PRIMARY KEY REFERENCES threads)`;
 
+async function fillThread(root: Client, id: number, rows: number): Promise<void> {
+  for (let at = id * ROWS; at < id * ROWS + rows; at += 2000) {
+    await root.ok(`INSERT INTO lines SELECT g, ${id}, repeat('x', 200) FROM generate_series(${at}, ${at + 1999}) g`);
+  }
+}
 async function fillRoom(root: Client, room: number, rows: number): Promise<void> {
   await root.all(`INSERT INTO threads VALUES (${room}, ${room}); INSERT INTO links VALUES (${room}, ${room})`);
-  for (let at = room * ROWS; at < room * ROWS + rows; at += 2000) {
-    await root.ok(`INSERT INTO lines SELECT g, ${room}, repeat('x', 200) FROM generate_series(${at}, ${at + 1999}) g`);
-  }
+  await fillThread(root, room, rows);
 }
 const lines = (root: Client) => root.rows('SELECT thread, count(*)::INT FROM lines GROUP BY 1 ORDER BY 1');
 const links = async (root: Client) => (await root.rows('SELECT room FROM links ORDER BY id')).flat();
@@ -64,11 +69,10 @@ for (const [name, founder, options] of [
     const server = await Server.start({ config, wrapper });
     t.after(() => server.stop());
     const root = server.root();
-    const bob = ANN.replace(/1$/, '2');
-    for (const user of [ANN, bob]) await server.createUser(user);
+    for (const user of [ANN, BOB]) await server.createUser(user);
     await root.all(`CREATE TABLE rooms (id INT PRIMARY KEY, founder ${founder}) ${options}; ${children};
-      ALTER TABLE threads ADD author UUID DEFAULT '${bob}' REFERENCES auth.users ON DELETE CASCADE;
-      INSERT INTO rooms VALUES (1, '${ANN}'), (2, '${bob}')`);
+      ALTER TABLE threads ADD author UUID DEFAULT '${BOB}' REFERENCES auth.users ON DELETE CASCADE;
+      INSERT INTO rooms VALUES (1, '${ANN}'), (2, '${BOB}')`);
     await fillRoom(root, 1, ROWS);
     await fillRoom(root, 2, 2000);
     await root.fail('DELETE FROM rooms WHERE id = 1', undefined, /memory/);
@@ -79,3 +83,99 @@ for (const [name, founder, options] of [
     assert.deepEqual(await links(root), [null, 2]);
   });
 }
+
+test('RETAIN searches a cycle of keys for protected rows at every level', { skip: isSanitized }, async (t) => {
+  const clock = adjustableClock();
+  const server = await Server.start({ config, wrapper, env: clock.env });
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.all(`CREATE TABLE comments (id INT PRIMARY KEY, parent INT REFERENCES comments ON DELETE CASCADE,
+      at TIMESTAMPTZ);
+    CREATE INDEX ON comments (at);
+    CREATE TABLE lines (id INT PRIMARY KEY, thread INT REFERENCES comments ON DELETE CASCADE, body TEXT);
+    CREATE INDEX ON lines (thread);
+    CREATE TABLE holds (comment INT PRIMARY KEY REFERENCES comments);
+    CREATE TABLE pins (id INT PRIMARY KEY, comment INT NOT NULL REFERENCES comments ON DELETE SET NULL)`);
+
+  // Each root has a chain of replies, and then a newer reply with too many lines.
+  const held = { id: 100, depth: 2 };
+  const pinned = { id: 200, depth: 1 };
+  const tooDeep = { id: 300, depth: 60 };
+  const circular = { id: 400, depth: 25 };
+  for (const { id, depth } of [held, pinned, tooDeep, circular]) {
+    await root.all(`INSERT INTO comments VALUES (${id}, NULL, '2020-01-01'::timestamptz + interval '${id} hours');
+      INSERT INTO comments SELECT g, g - 1, NULL FROM generate_series(${id + 1}, ${id + depth}) g`);
+    if (id === circular.id) await root.ok(`UPDATE comments SET parent = ${id + depth} WHERE id = ${id}`);
+    await root.ok(`INSERT INTO comments VALUES (${id + 99}, ${id}, NULL)`);
+    await fillThread(root, id + 99, ROWS);
+  }
+  await root.all('INSERT INTO holds VALUES (102), (360); INSERT INTO pins VALUES (1, 201)');
+  await root.fail(`DELETE FROM comments WHERE id = ${circular.id}`, undefined, /memory/);
+
+  await root.ok("ALTER TABLE comments SET (RETAIN = '30 days', RETAIN_BY = 'at')");
+  await eventually(async () => {
+    await clock.advance({ minutes: 21 }, server);
+    assert.deepEqual(await root.rows(`SELECT id FROM comments WHERE id >= ${circular.id}`), []);
+  });
+  assert.deepEqual(await lines(root), [
+    [199, ROWS],
+    [299, ROWS],
+    [399, ROWS],
+  ]);
+});
+
+test('an erasure deletes no part of a large cascade that ON_ERASE or the guard forbids', {
+  skip: isSanitized,
+}, async (t) => {
+  const server = await Server.start({ config, wrapper });
+  t.after(() => server.stop());
+  const root = server.root();
+  for (const user of [ANN, BOB]) await server.createUser(user);
+  await root.all(`CREATE TABLE rooms (id INT PRIMARY KEY, founder UUID REFERENCES auth.users ON DELETE CASCADE);
+    ${children};
+    CREATE TABLE notes (id INT PRIMARY KEY, line INT REFERENCES lines ON DELETE CASCADE, author UUID,
+      reader UUID REFERENCES auth.users) WITH (OWNER_COLUMN = 'author', ON_ERASE = 'KEEP');
+    CREATE TABLE invoices (payer UUID PRIMARY KEY REFERENCES auth.users);
+    INSERT INTO invoices VALUES ('${ANN}');
+    INSERT INTO rooms VALUES (1, '${ANN}'), (2, '${ANN}'), (3, '${ANN}')`);
+  for (const room of [1, 2, 3]) await fillRoom(root, room, ROWS);
+  await root.ok(`INSERT INTO notes VALUES (1, ${ROWS}, '${ANN}', NULL), (2, ${2 * ROWS}, NULL, '${BOB}'),
+    (3, ${3 * ROWS}, NULL, NULL)`);
+
+  const { kept } = await erase(root, ANN);
+  assert.deepEqual(await lines(root), [
+    [1, ROWS],
+    [2, ROWS],
+  ]);
+  assert.deepEqual(await links(root), [1, 2, null]);
+  assert.deepEqual(await root.rows('SELECT id FROM rooms ORDER BY id'), [[1], [2]]);
+  assert.match(kept.find(({ table }) => table.endsWith('rooms'))!.reason, /would cascade to .*notes/);
+});
+
+test('a restore skips the triggers of batches that write to other tables', { skip: isSanitized }, async (t) => {
+  const server = await Server.start({ config, wrapper });
+  t.after(() => server.stop());
+  const root = server.root();
+  const backup = `${makeTempDir()}/backup`;
+  const run = async (sql: string) => {
+    const job = await awaitJob(root, /Job ID: (\S+)$/.exec(await root.message(sql))![1]!);
+    assert.equal(job.status, 'completed', JSON.stringify(job));
+    assert.doesNotMatch(String(job.message), /had to be kept/);
+  };
+  await server.createUser(ANN);
+  await root.all(`CREATE NAMESPACE audit; CREATE TABLE audit.log (id UUID PRIMARY KEY);
+    CREATE TABLE rooms (id INT PRIMARY KEY, founder UUID) WITH (OWNER_COLUMN = 'founder'); ${children};
+    CREATE FUNCTION log_line() RETURNS trigger LANGUAGE plpgsql AS
+      $$ BEGIN INSERT INTO audit.log VALUES (gen_random_uuid()); RETURN OLD; END $$;
+    CREATE TRIGGER logged AFTER DELETE ON lines FOR EACH ROW WHEN (OLD.id % 1000 = 0) EXECUTE FUNCTION log_line();
+    INSERT INTO rooms VALUES (1, '${ANN}')`);
+  await fillRoom(root, 1, ROWS);
+  await root.fail('DELETE FROM rooms WHERE id = 1', undefined, /memory/);
+  await run(`BACKUP DATABASE "default" TO '${backup}'`);
+  await erase(root, ANN);
+
+  await run(`RESTORE DATABASE "default" FROM '${backup}'`);
+  assert.deepEqual(await root.rows('SELECT id FROM rooms'), []);
+  assert.deepEqual(await lines(root), []);
+  assert.deepEqual(await root.rows('SELECT count(*)::INT FROM audit.log'), [[ROWS / 1000]]);
+});

@@ -20,6 +20,7 @@
 #include "catalog/domain.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
+#include "modules/users/erasure/batches.h"
 #include "modules/users/erasure/notes.h"
 #include "modules/users/erasure/shared.h"
 #include "sql/sql.h"
@@ -130,20 +131,25 @@ static enum kl_rc note_change(
     return KL_OK;
 }
 
+/* Returns true if no cascade may delete a row of `t` that has this relation to the current user. */
+static bool is_forbidden(const struct erasing *x, const struct kl_table *t, enum kl__relation relation) {
+    return relation == KL__RETAINED || (relation == KL__NAMES_OTHER && x->is_guarded) ||
+           (relation < KL__OWNED && !kl__erasure_covers(x->erasure, t->id));
+}
+
 static enum kl_rc check_cascade(
     struct kl__erasure_hooks *h, const struct kl_reference *r, const struct kl_row_view *row, struct kl_err *err) {
     struct erasing *x = KL_CONTAINER_OF(h, struct erasing, hooks);
     enum kl__relation relation = kl__relation_of(&x->ownership, r->child, row, &x->user);
+    if (!is_forbidden(x, r->child, relation)) {
+        return KL_OK;
+    }
     if (relation == KL__RETAINED) {
         return kl_fail(err, KL_E_CONSTRAINT, "the deletion would cascade to rows of %s, which has ON_ERASE = '%s'",
             r->child->qualified.ptr, kl_on_erase_name(r->child->options.on_erase));
     }
-    bool is_outside = !kl__erasure_covers(x->erasure, r->child->id);
-    if ((relation == KL__NAMES_OTHER && x->is_guarded) || (relation < KL__OWNED && is_outside)) {
-        return kl_fail(
-            err, KL_E_CONSTRAINT, "the deletion would cascade to other users' rows in %s", r->child->qualified.ptr);
-    }
-    return KL_OK;
+    return kl_fail(
+        err, KL_E_CONSTRAINT, "the deletion would cascade to other users' rows in %s", r->child->qualified.ptr);
 }
 
 /* Returns the buffer for the reason why rows of the current table are kept. */
@@ -159,6 +165,82 @@ static bool add_blocked(struct kl__erasure_hooks *h, int64_t seq, const struct k
         snprintf(reason_of(x), KL__REASON_BYTES, "%.*s", KL_FMT(kl_err_primary_message(reason)));
     }
     return x->found[x->user].n > 1;
+}
+
+/* ---- cascades in batches ---- */
+
+struct batching {
+    struct kl__batched_erasure request;
+    struct erasing *erasing;
+    int64_t seq; /* of the row at which the cascade begins */
+};
+
+static const struct batching *batching_of(const struct kl__cascade_rule *rule) {
+    return KL_CONTAINER_OF(rule, const struct batching, request.rule);
+}
+
+/* Implements kl__cascade_rule.applies, by testing the relations that the table's schema allows. */
+static bool may_forbid(const struct kl__cascade_rule *rule, struct kl_table *t) {
+    struct erasing *x = batching_of(rule)->erasing;
+    const struct kl__links *links = kl__links_of(&x->ownership, t);
+    bool names_accounts = false;
+    for (size_t i = 0; i < links->n; i++) {
+        names_accounts |= links->all[i].names_account;
+    }
+    return (t->options.owner_column != 0 && t->options.on_erase != KL_ON_ERASE_DELETE) ||
+           is_forbidden(x, t, names_accounts ? KL__NAMES_OTHER : KL__UNRELATED);
+}
+
+/* The rows that a cascade reaches through one key. */
+struct cascaded {
+    const struct batching *batching;
+    const struct kl_reference *reference;
+    const int64_t *seqs; /* ascending */
+    size_t n;
+};
+
+static bool is_cascaded(const struct cascaded *c, int64_t seq) {
+    size_t low = 0;
+    for (size_t high = c->n; low < high;) {
+        const size_t middle = low + (high - low) / 2;
+        if (c->seqs[middle] < seq) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low < c->n && c->seqs[low] == seq;
+}
+
+/* Checks a row if the cascade reaches it, or the version that it has replaced since the query. */
+static enum kl_rc check_row(void *ctx, struct kl_table *t, const struct kl_row_view *row, struct kl_err *err) {
+    const struct cascaded *c = ctx;
+    struct kl__erasure_hooks *hooks = &c->batching->erasing->hooks;
+    if (!is_cascaded(c, row->head.seq) && !is_cascaded(c, row->head.prev_seq)) {
+        return KL_OK;
+    }
+    const enum kl_rc rc = check_cascade(hooks, c->reference, row, err);
+    if (rc != KL_OK) {
+        add_blocked(hooks, c->batching->seq, err);
+    }
+    return rc;
+}
+
+/* Implements kl__cascade_rule.check. */
+static enum kl_rc check_rows(const struct kl__cascade_rule *rule, const struct kl_reference *r, const int64_t *seqs,
+    size_t n, struct kl_err *err) {
+    struct cascaded c = {batching_of(rule), r, seqs, n};
+    return kl__each_shared_row(&c.batching->erasing->ownership, r->child, check_row, &c, err);
+}
+
+/* Commits a DELETE of one row that was too large, after running its cascade in batches. */
+static enum kl_rc delete_in_batches(
+    struct erasing *x, const struct kl__erasure_statement *s, int64_t seq, struct kl_err *err) {
+    struct kl_engine *e = x->erasure->engine;
+    struct batching b = {.request = {*s, {may_forbid, check_rows}}, .erasing = x, .seq = seq};
+    b.request.statement.cascades_from = x->table;
+    KL_TRY(e->modules->account_rows->erase(e, &b.request.statement, err));
+    return e->modules->account_rows->erase(e, s, err);
 }
 
 /* ---- statements ---- */
@@ -255,19 +337,19 @@ static size_t print_statement(
     return condition_at;
 }
 
-/* Commits a DELETE that was too large, after running its cascade in batches. */
-static enum kl_rc delete_in_batches(struct erasing *x, const struct kl__erasure_statement *s, struct kl_err *err) {
+/* Commits the statement for the found rows seqs[0..n). It splits the cascade of a single row if necessary. */
+static enum kl_rc commit_statement(
+    struct erasing *x, const struct kl__erasure_statement *s, const int64_t *seqs, size_t n, struct kl_err *err) {
     struct kl_engine *e = x->erasure->engine;
-    struct kl__erasure_statement actions = *s;
-    actions.cascades_from = x->table;
-    KL_TRY(e->modules->account_rows->erase(e, &actions, err));
-    return e->modules->account_rows->erase(e, s, err);
+    const enum kl_rc rc = e->modules->account_rows->erase(e, s, err);
+    const bool may_split =
+        n == 1 && x->assignments.len == 0 && (x->splits_accounts || !kl_table_has_accounts(x->table));
+    return rc == KL_E_TOO_LARGE && may_split ? delete_in_batches(x, s, seqs[0], err) : rc;
 }
 
 /* Commits or previews one statement. The arguments are those of print_statement. */
 static enum kl_rc run_statement(
     struct erasing *x, const int64_t *seqs, size_t n, int64_t last_seq, struct kl_err *err) {
-    struct kl_engine *e = x->erasure->engine;
     kl_auto_buf sql = {0};
     KL_TRY(kl_deadline_check(&x->erasure->until, err));
     const size_t condition_at = print_statement(x, seqs, n, last_seq, &sql);
@@ -282,15 +364,11 @@ static enum kl_rc run_statement(
         .condition = kl_slice_from(kl_buf_view(&sql), condition_at)};
     x->has_written = x->leaves_restore = false;
     const int64_t start_ms = kl_clock_mono_ms();
-    enum kl_rc rc = x->preview != NULL ? preview_statement(x, &s, err) : e->modules->account_rows->erase(e, &s, err);
+    enum kl_rc rc = x->preview != NULL ? preview_statement(x, &s, err) : commit_statement(x, &s, seqs, n, err);
     if (rc != KL_OK && x->leaves_restore) {
         s.skips_triggers = x->skips_triggers = true;
-        rc = e->modules->account_rows->erase(e, &s, err);
+        rc = commit_statement(x, &s, seqs, n, err);
         x->skips_triggers = false;
-    }
-    if (rc == KL_E_TOO_LARGE && n == 1 && x->preview == NULL && x->assignments.len == 0 &&
-        (x->splits_accounts || !kl_table_has_accounts(x->table))) {
-        rc = delete_in_batches(x, &s, err);
     }
     if (rc == KL_E_TIMEOUT) {
         x->erasure->timed_out_ms += kl_clock_mono_ms() - start_ms;
