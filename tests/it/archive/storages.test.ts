@@ -107,7 +107,7 @@ for (const [type, start] of Object.entries(kinds)) {
       await run("BACKUP DATABASE b TO STORAGE 'vault' '/monday'");
       assert.deepEqual(
         (await store.objects('vault/monday/')).map((key) => key.replace(/^.*monday\//, '')),
-        ['backup.json', 'data/000001', 'data/000002'],
+        ['backup.json', 'data/000001', 'data/000002', 'data/000003', 'data/000004'],
       );
       await root.fail(`BACKUP DATABASE b TO '${address}'`, undefined, /is not empty/);
       await root.fail(
