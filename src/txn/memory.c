@@ -143,7 +143,10 @@ enum kl_rc kl__txn_charge_change(struct kl__writer *w, const struct kl_change *c
 enum kl_rc kl__txn_put_history(struct kl__workspace *ws, struct kl_err *err) {
     struct kl_charge *c = &ws->shared_charge;
     const enum kl_rc rc = kl__journal_put_entries(&ws->writer, c, err);
-    return rc != KL_OK && c->refused > 0 ? fail_addition(ws, c, c->refused, err) : rc;
+    if (rc != KL_OK && c->refused > 0) {
+        return fail_addition(ws, c, c->refused, err);
+    }
+    return rc;
 }
 
 /* Sets the size of the reservation for the commit. */
