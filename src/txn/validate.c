@@ -360,9 +360,12 @@ static enum kl_rc validate_partition(
             KL_TRY(skip_rows(l, p, &now, err));
         }
     } else if (kl_self_checks && snap != NULL && l->ws->writer.thread != KL_THREAD_LOOP) {
+        /* The check is not counted, or a test's count of work would depend on whether another commit has intervened. */
+        const uint64_t steps = kl_meter.steps;
         int64_t newest;
         KL_TRY(kl__newest_seq(&now, &newest, err));
         KL_ASSERT(newest <= p->seen);
+        kl_meter.steps = steps;
     }
     KL_TRY(kl__txn_validate_unique_parents(p, &now, err));
 

@@ -132,7 +132,7 @@ describe('a write to the partitions of all users', { concurrency: false }, () =>
   });
   after(() => Promise.all(servers.map((server) => server.stop())));
 
-  // The number limits the work for each user, in seeks. It includes the test server's checks of the fast paths.
+  // The number limits the work for each user, in seeks.
   const statements: [string, number, (users: number) => string][] = [
     ['INSERT', 9, (users) => `EXECUTE AS ALL USERS (INSERT INTO t (_user, id, n) VALUES ${values(users)})`],
     ['a random default', 6, () => 'ALTER TABLE t ADD link UUID DEFAULT gen_random_uuid()'],
