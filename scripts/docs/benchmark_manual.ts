@@ -25,6 +25,33 @@ export const MANUAL_SECTION = [
       ['Reconnecting after a server was killed', '1.6 ms each, and 13 seconds for 14,286 clients', '220 s of CPU time'],
     ],
   ),
+  "`make bench NAME=growth` measures the server's seconds of CPU time for an operator's jobs, including the compactions " +
+    'that follow. Each user has 1.4 KB of text in three USER tables. These figures are from one run on two virtual ' +
+    'cores, and can differ by a factor of two between runs. In a ratio, a time below 0.05 seconds counts as that much.',
+  table(
+    ['Job', '10,000 users', '100,000 users', 'Ratio'],
+    [
+      ['Restore a user', '0.02', '0.02', '1.0'],
+      ['Export a user', '0.12', '0.12', '1.0'],
+      ['SHARED: index an empty table', '0.00', '0.01', '1.0'],
+      ['SHARED: drop an empty table', '0.01', '0.00', '1.0'],
+      ['SHARED: flush', '0.06', '0.06', '1.0'],
+      ['Restart the server', '0.20', '3.73', '18.6'],
+      ['Erase a user', '1.18', '9.97', '8.4'],
+      ['USER: index an empty table', '0.14', '1.07', '7.6'],
+      ['USER: drop an empty table', '0.23', '1.77', '7.7'],
+      ['Count all messages', '0.18', '1.84', '10.2'],
+      ['Back up the database', '1.12', '13.06', '11.7'],
+      ['Restore a USER table', '0.57', '5.30', '9.3'],
+      ['Create an index', '0.50', '4.32', '8.6'],
+      ['Add a check', '0.18', '2.08', '11.6'],
+      ['Add a random column', '2.06', '5.53', '2.7'],
+      ['Update a row of each user', '1.09', '11.76', '10.8'],
+      ['Expire history and responses', '0.51', '14.52', '28.5'],
+      ['Purge a table', '1.57', '17.96', '11.4'],
+      ['Drop a table', '1.73', '11.95', '6.9'],
+    ],
+  ),
   '`make bench NAME=memory ARGS=900` saturates two cores with a chat workload and 200 MB of caches. The server uses ' +
     '350 to 385 MB, and longer runs can need half as much again.',
 ];
