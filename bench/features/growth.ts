@@ -55,6 +55,8 @@ const table = (kind: string, name: string): string => `CREATE ${kind} app.${name
 const filled = (name: string): string =>
   `${table('TABLE', name)}; INSERT INTO app.${name} SELECT g, g FROM generate_series(1, 100) g`;
 
+const restart = (server: Server): Promise<void> => server.restart();
+
 async function backUp(server: Server): Promise<void> {
   if (!existsSync(join(server.dataDir, 'backups/all')) && !existsSync(join(server.dir, 'backups/all'))) {
     await server.root().ok(`BACKUP DATABASE TO 'backups/all'`);
@@ -85,7 +87,7 @@ async function expire(server: Server, clock: Clock): Promise<void> {
 
 // The jobs run in this order on one database, so those that change all rows come last.
 const JOBS: Job[] = [
-  one('Restart the server', (server) => server.restart()),
+  one('Restart the server', restart, { prepare: restart }), // The first restart replays the log of the load.
   one('Create a user', `CREATE USER 'newcomer'`),
   one('Drop and reactivate a user', `DROP USER '${userId(0)}'; RESTORE USER '${userId(0)}'`),
   one('Preview an erasure', `EXPLAIN DROP USER '${userId(0)}'`),

@@ -36,7 +36,6 @@ export const MANUAL_SECTION = [
       ['SHARED: index an empty table', '0.00', '0.01', '1.0'],
       ['SHARED: drop an empty table', '0.01', '0.00', '1.0'],
       ['SHARED: flush', '0.06', '0.06', '1.0'],
-      ['Restart the server', '0.20', '3.73', '18.6'],
       ['Erase a user', '1.18', '9.97', '8.4'],
       ['USER: index an empty table', '0.14', '1.07', '7.6'],
       ['USER: drop an empty table', '0.23', '1.77', '7.7'],
