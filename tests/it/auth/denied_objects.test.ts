@@ -393,6 +393,7 @@ before(async () => {
       'execution.statement_timeout_ms': 0, // The owners' queries sleep until the end of the test.
       'logging.level': 'debug',
       'security.trusted_proxy_ranges': ['127.0.0.1/32'], // The probes then count as remote.
+      'rate_limit.max_requests_per_ip_per_sec': 0,
     },
   });
   root = server.root();
