@@ -307,7 +307,7 @@ static enum kl_rc step_with_lock(struct kl__walk *walk, struct kl_err *err) {
     }
     kl__cold_lock_exclusive(b->engine, b->table);
     struct kl_kv *store = b->engine->options.store;
-    bool sorts = b->n_conflicts < CONFLICTS_MAX && kl_kv_can_ingest(store, KL_CF_IDX);
+    bool sorts = b->n_conflicts < CONFLICTS_MAX && kl_kv_can_ingest(store, KL_CF_IDX) && !kl_fault("index.sort");
     b->run = sorts ? kl__index_run_new(store, b->index) : NULL;
     walk->large_commit_bytes = sorts ? b->run_bytes : 0;
     enum kl_rc rc = kl__walk_step(walk, err);

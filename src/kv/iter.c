@@ -5,6 +5,8 @@
  * key comparison of its own and never reads blocks outside the prefix.
  *
  * An iterator belongs to one thread. */
+#include "kv/iter.h"
+
 #include "kv/advance.h"
 #include "kv/batch_cursor.h"
 #include "kv/counters.h"
@@ -21,10 +23,13 @@
 #define NEAR_KEYS 32
 #define NEAR_BYTES ((size_t)16 << 10)
 
+enum read_tier { ALL_TIERS = 0, MEMTABLES = 3 }; /* RocksDB's ReadTier */
+
 struct kl_iter {
     struct kl_kv *store;
     enum kl_cf cf;
     struct kl_kv__skip base;
+    struct kl_snapshot *snap;   /* borrowed; NULL for the latest state */
     struct kl_overlay *overlay; /* merges a batch into the results; NULL if only the store is read */
     /* snapshot that is read instead of the latest state while a large commit ingests files, or NULL; holds a
      * reference */
@@ -68,7 +73,8 @@ static void open_latest(struct kl_iter *it, struct kl_kv *s, enum kl_cf cf) {
 }
 
 /* Creates an iterator. `overlay` is a batch to merge with the store, or NULL. */
-static struct kl_iter *new_iter(struct kl_kv *s, const struct kl_iter_options *options, struct kl_batch *overlay) {
+static struct kl_iter *new_iter(
+    struct kl_kv *s, const struct kl_iter_options *options, struct kl_batch *overlay, enum read_tier tier) {
     struct kl_iter *it = kl_xcalloc(1, sizeof(*it));
     copy_key(&it->prefix, options->prefix);
     copy_key(&it->lower, options->from.len > 0 ? options->from : options->prefix);
@@ -88,7 +94,11 @@ static struct kl_iter *new_iter(struct kl_kv *s, const struct kl_iter_options *o
     rocksdb_readoptions_set_iterate_lower_bound(it->base.read, it->lower.data, it->lower.len);
     if (has_upper) {
         rocksdb_readoptions_set_iterate_upper_bound(it->base.read, it->upper.data, it->upper.len);
+    } else if (it->prefix.len == 0) { /* kl_iter_narrow can change a bound, but cannot add one */
+        static const char after_all_keys[] = {[0 ... sizeof(struct kl_key)] = (char)0xff};
+        rocksdb_readoptions_set_iterate_upper_bound(it->base.read, after_all_keys, sizeof(after_all_keys));
     }
+    rocksdb_readoptions_set_read_tier(it->base.read, tier);
     rocksdb_readoptions_set_fill_cache(it->base.read, !options->reads_once);
     rocksdb_readoptions_set_max_skippable_internal_keys(it->base.read, options->max_deleted);
     it->read_steps_left = INT64_MAX;
@@ -104,6 +114,7 @@ static struct kl_iter *new_iter(struct kl_kv *s, const struct kl_iter_options *o
     it->store = it->base.view.store = s;
     it->base.view.index = has_upper ? kl_gaps__index_of(options->cf, options->prefix) : 0;
     it->cf = options->cf;
+    it->snap = options->snap;
     it->base.lower = &it->lower;
     it->base.upper = &it->upper;
     if (options->snap) {
@@ -118,14 +129,23 @@ static struct kl_iter *new_iter(struct kl_kv *s, const struct kl_iter_options *o
 }
 
 struct kl_iter *kl_iter_new(struct kl_kv *s, const struct kl_iter_options *options) {
-    return new_iter(s, options, NULL);
+    return new_iter(s, options, NULL, ALL_TIERS);
 }
+
+struct kl_iter *kl_iter__new_in_memtables(const struct kl_iter *of, struct kl_kv **ret_store, enum kl_cf *ret_cf) {
+    *ret_store = of->store;
+    *ret_cf = of->cf;
+    const struct kl_iter_options options = {.cf = of->cf, .snap = of->snap};
+    return new_iter(of->store, &options, NULL, MEMTABLES);
+}
+
+bool kl_iter__has_batch(const struct kl_iter *it) { return it->overlay != NULL || it->is_declined; }
 
 struct kl_iter *kl_batch_iter(struct kl_batch *b, const struct kl_iter_options *options) {
     KL_ASSERT(!options->snap);
     struct kl_iter_options below = *options;
     below.snap = kl_batch__snapshot(b);
-    return new_iter(kl_batch__store(b), &below, b);
+    return new_iter(kl_batch__store(b), &below, b, ALL_TIERS);
 }
 
 /* Counts the deleted entries that the iterator has stepped over, and may select its index for a compaction (reclaim.c).

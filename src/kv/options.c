@@ -9,6 +9,7 @@
  * The column families share one block cache and one write buffer budget. Memory is allocated on demand.
  *
  * The functions can be called from any thread. */
+#include "kv/file_ids.h"
 #include "kv/internal.h"
 #include "kv/paced_compaction.h"
 #include "os/os.h"
@@ -66,6 +67,9 @@ rocksdb_options_t *kl_kv__family_options(enum kl_cf cf, rocksdb_cache_t *cache, 
     const struct family *f = &families[cf];
     rocksdb_options_t *o = rocksdb_options_create();
     kl_kv__pace_compactions(o);
+    if (cf != KL_CF_META && cf != KL_CF_LOG) {
+        kl_kv__record_file_ids(o);
+    }
     rocksdb_block_based_table_options_t *t = table_options(f, cache);
     rocksdb_options_set_block_based_table_factory(o, t);
     rocksdb_block_based_options_destroy(t);

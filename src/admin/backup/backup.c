@@ -391,6 +391,39 @@ static enum kl_rc read_placements(struct job *j, struct kl_err *err) {
     return j->info.placements.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
+/* Writes the rows of the wanted tables, and sets j->files. */
+static enum kl_rc write_rows(struct job *j, struct kl_err *err) {
+    constexpr size_t TOGETHER_MAX = 32; /* each table of a pass has an open file, and about 400 KiB of buffers */
+    const size_t n_tables = kl_cat_n_tables(j->at.cat);
+    j->files = kl_xcalloc(n_tables + 1, sizeof(*j->files));
+    for (size_t next = 0; next < n_tables;) {
+        struct kl_table *tables[TOGETHER_MAX];
+        size_t positions[TOGETHER_MAX], n = 0;
+        uint32_t files[TOGETHER_MAX];
+        for (; next < n_tables && n < TOGETHER_MAX; next++) {
+            struct kl_table *t = kl_cat_table_at(j->at.cat, next);
+            j->tables += is_table_wanted(j, t);
+            if (is_table_wanted(j, t) && kl_table_is_stored(t)) {
+                positions[n] = next;
+                tables[n++] = t;
+            }
+        }
+        if (n == 0) {
+            break;
+        }
+
+        kl__job_set_message(j->job, "Writing %s%s", tables[0]->qualified.ptr, n > 1 ? " and other tables" : "");
+        KL_TRY(kl__backup_rows(&j->run, tables, n, files, err));
+        for (size_t i = 0; i < n; i++) {
+            j->files[positions[i]] = files[i];
+            KL_TRY(kl__backup_add_owners(&j->run, tables[i], err));
+            kl_map_put(&j->stored, kl_slice(&tables[i]->id, sizeof(tables[i]->id)), tables[i]);
+        }
+        kl__job_progress(j->job, (double)next / (double)(n_tables + 1));
+    }
+    return KL_OK;
+}
+
 /* Writes this group's files from the snapshot, and releases the snapshot. */
 static enum kl_rc write_files(void *ctx, struct kl_err *err) {
     struct job *j = ctx;
@@ -412,22 +445,7 @@ static enum kl_rc write_files(void *ctx, struct kl_err *err) {
         kl_backup_index_begin(j->run.backup);
     }
     KL_TRY(kl__backup_encryption_begin(&j->run, err));
-    size_t n = kl_cat_n_tables(j->at.cat);
-    j->files = kl_xcalloc(n + 1, sizeof(*j->files));
-    for (size_t i = 0; i < n; i++) {
-        struct kl_table *t = kl_cat_table_at(j->at.cat, i);
-        if (*j->run.stop) {
-            return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
-        }
-        if (is_table_wanted(j, t) && kl_table_is_stored(t)) {
-            kl__job_set_message(j->job, "Writing %s", t->qualified.ptr);
-            KL_TRY(kl__backup_rows(&j->run, t, &j->files[i], err));
-            KL_TRY(kl__backup_add_owners(&j->run, t, err));
-            kl_map_put(&j->stored, kl_slice(&t->id, sizeof(t->id)), t);
-        }
-        j->tables += is_table_wanted(j, t);
-        kl__job_progress(j->job, (double)(i + 1) / (double)(n + 1));
-    }
+    KL_TRY(write_rows(j, err));
     KL_TRY(kl__backup_user_records(&j->run, &j->stored, j->info.only_namespace == NULL, &j->records_file, err));
     if (j->subject.users.len == 0) {
         KL_TRY(kl__backup_topics(&j->run, j->at.cat, j->subject.ns, &j->topics_file, err));

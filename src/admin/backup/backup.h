@@ -264,9 +264,10 @@ static inline bool kl__backup_has_user(const struct kl__backup_run *run, struct 
     }
     return run->users.len == 0 || kl_acts_for_user(run->users, user);
 }
-/* Writes the included partitions of a USER or SHARED table to a new row file. Sets *ret_file to the file's number, or
- * to 0 if there are no rows. */
-enum kl_rc kl__backup_rows(struct kl__backup_run *run, struct kl_table *t, uint32_t *ret_file, struct kl_err *err);
+/* Writes the included partitions of `n` USER or SHARED tables to a new row file each, all of which are open at once.
+ * Sets ret_files[i] to the number of a table's file, or to 0 if it has no rows. */
+enum kl_rc kl__backup_rows(
+    struct kl__backup_run *run, struct kl_table *const *tables, size_t n, uint32_t *ret_files, struct kl_err *err);
 
 /* ---- writing user records (backup_records.c) ---- */
 /* Writes the user records file. It contains the history of the tables whose ids are the keys of `tables`, and if

@@ -117,22 +117,23 @@ static enum kl_rc dump_record(
 /* Writes a scope's records of one kind. */
 static enum kl_rc dump_scope(struct kl__backup_pass *pass, struct kl_err *err) {
     struct dump *d = pass->ctx;
-    d->id = pass->id;
+    d->id = pass->at.id;
     d->has_scope = d->has_last_change = false;
-    for (struct kl_slice rest; kl__backup_pass_key(pass, &rest); kl_iter_next(pass->it)) {
-        KL_TRY(dump_record(d, &pass->scope, pass->it, rest, err));
+    for (struct kl_slice rest; kl__backup_pass_key(pass, &rest); kl_iter_next(pass->at.it)) {
+        KL_TRY(dump_record(d, &pass->at.scope, pass->at.it, rest, err));
     }
     return KL_OK;
 }
 
 /* Writes the start time of each table's history, which is stored in the shared scope of the metadata shard. */
 static enum kl_rc dump_times(struct dump *d, struct kl_err *err) {
-    struct kl__backup_pass times = {.ctx = d, .scope = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")}, .id = KL_HISTORY_ID};
-    kl_key_partition(&times.prefix, &times.scope, times.id);
-    const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(&times.prefix), .snap = d->run->snap};
-    times.it = kl_iter_new(d->run->engine->options.store, &o);
-    kl_iter_seek_first(times.it);
-    return kl_iter_end(times.it, dump_scope(&times, err), err);
+    struct kl__backup_pass times = {
+        .ctx = d, .at = {.scope = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")}, .id = KL_HISTORY_ID}};
+    kl_key_partition(&times.at.prefix, &times.at.scope, times.at.id);
+    const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(&times.at.prefix), .snap = d->run->snap};
+    times.at.it = kl_iter_new(d->run->engine->options.store, &o);
+    kl_iter_seek_first(times.at.it);
+    return kl_iter_end(times.at.it, dump_scope(&times, err), err);
 }
 
 /* Writes the start times, and then the records of all included kinds in one pass. */

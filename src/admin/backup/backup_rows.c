@@ -1,4 +1,6 @@
-/* Writes the rows of a table at a snapshot to a file of a backup. backup.h describes the format. */
+/* Writes the rows of tables at a snapshot to a backup, one file for each. backup.h describes the format.
+ *
+ * The tables share one pass through the users for each kind of entry. */
 #include "admin/backup/encrypt.h"
 #include "admin/backup/pass.h"
 #include "kv/advance.h"
@@ -19,11 +21,21 @@ struct dump {
     uint32_t file;
     enum kl__backup_kind kind; /* kind of the entries that are being written */
     uint8_t index;             /* position of the current index among those in the backup */
-    struct kl_iter *segments;  /* follows the pass over the hot rows; NULL if the table has no segments */
+    bool has_segments;
     uint64_t n;
     struct kl_buf record;
     struct kl_arena arena; /* memory for the current segment record or file record */
     struct kl_map copied;  /* contents that are already copied: path in the storage -> file number in the backup */
+};
+
+/* The tables that share the passes. */
+struct group {
+    struct kl__backup_run *run;
+    struct dump *dumps;
+    size_t n_dumps;
+    enum kl__backup_kind kind; /* of the current pass */
+    struct kl_map by_id;       /* id of a table or index -> struct dump */
+    struct kl_iter *segments;  /* follows the pass over the hot rows */
 };
 
 static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
@@ -173,19 +185,19 @@ static enum kl_rc put_entry(struct dump *d, struct kl_slice rest, struct kl_slic
 /* ---- partitions ---- */
 
 /* Skips the hot rows at or below the partition's last archived _seq, because they are copies of archived rows. */
-static enum kl_rc skip_archived(const struct dump *d, struct kl__backup_pass *pass, struct kl_err *err) {
-    const struct kl_slice prefix = kl_key_view(&pass->prefix);
+static enum kl_rc skip_archived(const struct group *g, struct kl__backup_pass *pass, struct kl_err *err) {
+    const struct kl_slice prefix = kl_key_view(&pass->at.prefix);
     int64_t watermark = 0;
-    kl_iter_advance(d->segments, prefix);
-    for (; kl_iter_valid(d->segments) && kl_slice_starts_with(kl_iter_key(d->segments), prefix);
-         kl_iter_next(d->segments)) {
-        watermark = kl_key_row_seq(kl_iter_key(d->segments));
+    kl_iter_advance(g->segments, prefix);
+    for (; kl_iter_valid(g->segments) && kl_slice_starts_with(kl_iter_key(g->segments), prefix);
+         kl_iter_next(g->segments)) {
+        watermark = kl_key_row_seq(kl_iter_key(g->segments));
     }
-    KL_TRY(kl_iter_status(d->segments, err));
+    KL_TRY(kl_iter_status(g->segments, err));
 
     struct kl_key from;
-    kl_key_row(&from, &pass->scope, pass->id, watermark + 1);
-    kl_iter_advance(pass->it, kl_key_view(&from));
+    kl_key_row(&from, &pass->at.scope, pass->at.id, watermark + 1);
+    kl_iter_advance(pass->at.it, kl_key_view(&from));
     return KL_OK;
 }
 
@@ -200,85 +212,107 @@ static uint8_t index_position(const struct kl_table *t, uint32_t id) {
 
 /* Writes a partition record and the partition's entries, unless the user is erased. */
 static enum kl_rc dump_partition(struct kl__backup_pass *pass, struct kl_err *err) {
-    struct dump *d = pass->ctx;
-    bool is_omitted;
-    KL_TRY(kl__backup_omits(d->run, pass->scope.user, &is_omitted, err));
+    const struct group *g = pass->ctx;
+    struct dump *d = kl_map_get(&g->by_id, kl_slice(&pass->at.id, sizeof(pass->at.id)));
+    bool is_omitted = (pass->at.scope.kind == KL_SCOPE_USER) != (d->table->type == KL_TABLE_USER);
+    KL_TRY(is_omitted ? KL_OK : kl__backup_omits(d->run, pass->at.scope.user, &is_omitted, err));
     if (is_omitted) {
         return KL_OK;
     }
+    d->kind = g->kind;
     if (pass->cf == KL_CF_IDX) {
-        d->kind = pass->id == d->table->id ? KL__BACKUP_FILE : KL__BACKUP_INDEX;
-        d->index = d->kind == KL__BACKUP_INDEX ? index_position(d->table, pass->id) : 0;
+        d->kind = pass->at.id == d->table->id ? KL__BACKUP_FILE : KL__BACKUP_INDEX;
+        d->index = d->kind == KL__BACKUP_INDEX ? index_position(d->table, pass->at.id) : 0;
     }
-    d->user = pass->scope.user;
+    d->user = pass->at.scope.user;
     if (d->out == NULL) {
         KL_TRY(kl_backup_out_new(d->run->backup, &d->out, &d->file, err));
     }
-    KL_TRY(kl__backup_enter_scope(d->run, d->out, &pass->scope, true, err));
+    KL_TRY(kl__backup_enter_scope(d->run, d->out, &pass->at.scope, true, err));
 
-    if (d->kind == KL__BACKUP_ROW && d->segments != NULL) {
-        KL_TRY(skip_archived(d, pass, err));
+    if (d->kind == KL__BACKUP_ROW && d->has_segments) {
+        KL_TRY(skip_archived(g, pass, err));
     }
-    for (struct kl_slice rest; kl__backup_pass_key(pass, &rest); kl_iter_next(pass->it)) {
+    for (struct kl_slice rest; kl__backup_pass_key(pass, &rest); kl_iter_next(pass->at.it)) {
         kl_pace_row();
         if (d->n++ % CHECK_EVERY == 0 && *d->run->stop) {
             return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
         }
-        KL_TRY(kl__backup_enter_scope(d->run, d->out, &pass->scope, false, err));
-        KL_TRY(put_entry(d, rest, kl_iter_value(pass->it), err));
+        KL_TRY(kl__backup_enter_scope(d->run, d->out, &pass->at.scope, false, err));
+        KL_TRY(put_entry(d, rest, kl_iter_value(pass->at.it), err));
     }
     return KL_OK;
 }
 
-/* Writes the table's entries in one column family. Those of KL_CF_IDX include the indexes of kl_table_encode. */
-static enum kl_rc dump_kind(struct dump *d, enum kl__backup_kind kind, enum kl_cf cf, struct kl_err *err) {
-    const struct kl_table *t = d->table;
-    kl_autofree uint32_t *ids = kl_xcalloc(1 + t->n_indexes, sizeof(*ids));
-    const bool is_shared = t->type != KL_TABLE_USER;
-    struct kl__backup_pass pass = {.run = d->run,
-        .cf = cf,
-        .ids = ids,
-        .first_shard = is_shared ? KL_SHARD_SHARED : KL_SHARD_USER0,
-        .last_shard = is_shared ? KL_SHARD_SHARED : (uint16_t)(d->run->engine->n_shards - 1),
-        .visit = dump_partition,
-        .ctx = d};
-    ids[pass.n_ids++] = t->id;
-    for (size_t i = 0; cf == KL_CF_IDX && i < t->n_indexes; i++) {
-        if (t->indexes[i].state != KL_INDEX_BUILDING) {
-            ids[pass.n_ids++] = t->indexes[i].id;
+/* Writes the tables' entries in one column family. Those of KL_CF_IDX include the indexes of kl_table_encode. */
+static enum kl_rc dump_kind(struct group *g, enum kl__backup_kind kind, enum kl_cf cf, struct kl_err *err) {
+    kl_autofree uint32_t *ids = NULL;
+    size_t n_ids = 0, cap_ids = 0;
+    bool has_shared = false, has_users = false;
+    for (struct dump *d = g->dumps; d < g->dumps + g->n_dumps; d++) {
+        const struct kl_table *t = d->table;
+        if ((cf == KL_CF_SEG || cf == KL_CF_DEAD) && !d->has_segments) {
+            continue;
+        }
+        has_shared |= t->type != KL_TABLE_USER;
+        has_users |= t->type == KL_TABLE_USER;
+        KL_GROW(ids, cap_ids, n_ids + 1 + t->n_indexes);
+        ids[n_ids++] = t->id;
+        kl_map_put(&g->by_id, kl_slice(&t->id, sizeof(t->id)), d);
+        for (const struct kl_index *x = t->indexes; cf == KL_CF_IDX && x < t->indexes + t->n_indexes; x++) {
+            if (x->state != KL_INDEX_BUILDING) {
+                ids[n_ids++] = x->id;
+                kl_map_put(&g->by_id, kl_slice(&x->id, sizeof(x->id)), d);
+            }
         }
     }
-    d->kind = kind;
-    return kl__backup_pass_run(&pass, err);
+
+    struct kl__backup_pass pass = {.run = g->run,
+        .cf = cf,
+        .ids = ids,
+        .n_ids = n_ids,
+        .first_shard = has_shared ? KL_SHARD_SHARED : KL_SHARD_USER0,
+        .last_shard = has_users ? (uint16_t)(g->run->engine->n_shards - 1) : KL_SHARD_SHARED,
+        .visit = dump_partition,
+        .ctx = g};
+    g->kind = kind;
+    return n_ids > 0 ? kl__backup_pass_run(&pass, err) : KL_OK;
 }
 
-/* Writes the table's segments, dead-row markers, hot rows, primary keys, files and indexes. */
-static enum kl_rc dump_all(struct dump *d, struct kl_err *err) {
-    if (kl__may_have_segments(d->run->engine, d->table->id)) {
-        KL_TRY(dump_kind(d, KL__BACKUP_SEGMENT, KL_CF_SEG, err));
-        KL_TRY(dump_kind(d, KL__BACKUP_DEAD, KL_CF_DEAD, err));
-        d->segments = kl_iter_new(
-            d->run->engine->options.store, &(struct kl_iter_options){.cf = KL_CF_SEG, .snap = d->run->snap});
-    }
-    KL_TRY(dump_kind(d, KL__BACKUP_ROW, KL_CF_ROW, err));
-    KL_TRY(dump_kind(d, KL__BACKUP_KEY, KL_CF_PK, err));
-    return dump_kind(d, KL__BACKUP_FILE, KL_CF_IDX, err);
+/* Writes the tables' segments, dead-row markers, hot rows, primary keys, files and indexes. */
+static enum kl_rc dump_all(struct group *g, struct kl_err *err) {
+    KL_TRY(dump_kind(g, KL__BACKUP_SEGMENT, KL_CF_SEG, err));
+    KL_TRY(dump_kind(g, KL__BACKUP_DEAD, KL_CF_DEAD, err));
+    KL_TRY(dump_kind(g, KL__BACKUP_ROW, KL_CF_ROW, err));
+    KL_TRY(dump_kind(g, KL__BACKUP_KEY, KL_CF_PK, err));
+    return dump_kind(g, KL__BACKUP_FILE, KL_CF_IDX, err);
 }
 
-enum kl_rc kl__backup_rows(struct kl__backup_run *run, struct kl_table *t, uint32_t *ret_file, struct kl_err *err) {
-    struct dump d = {.run = run, .table = t};
-    kl_buf_init(&d.record, KL_BACKUP_RECORD_MAX);
-    kl_arena_init(&d.arena, SEGMENT_BYTES);
-    enum kl_rc rc = dump_all(&d, err);
-    if (rc == KL_OK && d.out != NULL) {
-        rc = kl_backup_out_end(d.out, err);
-    } else {
-        kl_backup_out_abort(d.out);
+enum kl_rc kl__backup_rows(
+    struct kl__backup_run *run, struct kl_table *const *tables, size_t n, uint32_t *ret_files, struct kl_err *err) {
+    kl_autofree struct dump *dumps = kl_xcalloc(n, sizeof(*dumps));
+    for (size_t i = 0; i < n; i++) {
+        dumps[i] = (struct dump){
+            .run = run, .table = tables[i], .has_segments = kl__may_have_segments(run->engine, tables[i]->id)};
+        kl_buf_init(&dumps[i].record, KL_BACKUP_RECORD_MAX);
+        kl_arena_init(&dumps[i].arena, SEGMENT_BYTES);
     }
-    kl_iter_free(d.segments);
-    kl_buf_deinit(&d.record);
-    kl_arena_deinit(&d.arena);
-    kl_map_deinit(&d.copied);
-    *ret_file = d.file;
+    kl_auto_iter *segments =
+        kl_iter_new(run->engine->options.store, &(struct kl_iter_options){.cf = KL_CF_SEG, .snap = run->snap});
+    struct group g = {.run = run, .dumps = dumps, .n_dumps = n, .segments = segments};
+    enum kl_rc rc = dump_all(&g, err);
+    kl_map_deinit(&g.by_id);
+
+    for (struct dump *d = dumps; d < dumps + n; d++) {
+        if (rc == KL_OK && d->out != NULL) {
+            rc = kl_backup_out_end(d->out, err);
+        } else {
+            kl_backup_out_abort(d->out);
+        }
+        kl_buf_deinit(&d->record);
+        kl_arena_deinit(&d->arena);
+        kl_map_deinit(&d->copied);
+        ret_files[d - dumps] = d->file;
+    }
     return rc;
 }

@@ -1,5 +1,4 @@
 #include "admin/backup/pass.h"
-#include "kv/advance.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/walk.h"
 
@@ -11,46 +10,15 @@ static int compare_ids(const void *a, const void *b) {
 }
 
 bool kl__backup_pass_key(const struct kl__backup_pass *pass, struct kl_slice *ret_suffix) {
-    if (!kl_iter_valid(pass->it)) {
+    if (!kl_iter_valid(pass->at.it)) {
         return false;
     }
-    const struct kl_slice key = kl_iter_key(pass->it);
-    if (!kl_slice_starts_with(key, kl_key_view(&pass->prefix))) {
+    const struct kl_slice key = kl_iter_key(pass->at.it);
+    if (!kl_slice_starts_with(key, kl_key_view(&pass->at.prefix))) {
         return false;
     }
-    *ret_suffix = kl_slice_from(key, pass->prefix.len);
+    *ret_suffix = kl_slice_from(key, pass->at.prefix.len);
     return true;
-}
-
-/* Visits the partition of the current key if the pass includes it, and advances to the next one that it may include. */
-static enum kl_rc visit_next(struct kl__backup_pass *pass, struct kl_err *err) {
-    struct kl_slice rest;
-    if (kl_key_parse(kl_iter_key(pass->it), &pass->scope, &pass->id, &rest) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");
-    }
-    kl_key_partition(&pass->prefix, &pass->scope, pass->id);
-    KL_TRY(kl_key_parse(kl_key_view(&pass->prefix), &pass->scope, &pass->id, &rest));
-
-    size_t next = kl__backup_has_user(pass->run, pass->scope.user) ? 0 : pass->n_ids;
-    while (next < pass->n_ids && pass->ids[next] < pass->id) {
-        next++;
-    }
-    if (next < pass->n_ids && pass->ids[next] == pass->id) {
-        KL_TRY(pass->visit(pass, err));
-        next++;
-    }
-
-    struct kl_key target;
-    if (next < pass->n_ids) {
-        kl_key_partition(&target, &pass->scope, pass->ids[next]);
-    } else {
-        kl_key_scope(&target, &pass->scope);
-        KL_MUST(kl_key_next_prefix(&target));
-    }
-    if (kl_iter_valid(pass->it)) {
-        kl_iter_advance(pass->it, kl_key_view(&target));
-    }
-    return KL_OK;
 }
 
 enum kl_rc kl__backup_pass_run(struct kl__backup_pass *pass, struct kl_err *err) {
@@ -63,13 +31,23 @@ enum kl_rc kl__backup_pass_run(struct kl__backup_pass *pass, struct kl_err *err)
 
     const struct kl_iter_options options = {
         .cf = pass->cf, .prefix = kl_key_view(&only), .snap = pass->run->snap, .reads_once = true};
-    kl_auto_iter *it = pass->it = kl_iter_new(pass->run->engine->options.store, &options);
-    qsort(pass->ids, pass->n_ids, sizeof(*pass->ids), compare_ids);
-    for (kl__seek_shard(it, pass->first_shard); kl__shard_at(it) <= pass->last_shard;) {
-        if (*pass->run->stop) {
-            return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
-        }
-        KL_TRY(visit_next(pass, err));
+    kl_auto_iter *it = kl_iter_new(pass->run->engine->options.store, &options);
+    if (only.len > 0) {
+        kl_iter_seek_first(it);
+    } else {
+        kl__seek_shards(it, pass->first_shard, pass->last_shard);
     }
-    return kl_iter_status(it, err);
+    qsort(pass->ids, pass->n_ids, sizeof(*pass->ids), compare_ids);
+    pass->at = (struct kl_partitions){.it = it, .ids = pass->ids, .n_ids = pass->n_ids};
+
+    while (!*pass->run->stop) {
+        const enum kl_rc rc = kl_partitions_step(&pass->at, err);
+        if (rc == KL_OK) {
+            KL_TRY(kl__backup_has_user(pass->run, pass->at.scope.user) ? pass->visit(pass, err) : KL_OK);
+            kl_partitions_leave(&pass->at);
+        } else if (rc != KL_E_NOT_FOUND) {
+            return rc == KL_E_END ? KL_OK : rc;
+        }
+    }
+    return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
 }

@@ -4,6 +4,7 @@
 #define KL_ADMIN_BACKUP_PASS_H
 
 #include "admin/backup/backup.h"
+#include "kv/partitions.h"
 
 struct kl__backup_pass {
     /* The caller sets these fields. */
@@ -16,11 +17,7 @@ struct kl__backup_pass {
     enum kl_rc (*visit)(struct kl__backup_pass *pass, struct kl_err *err);
     void *ctx;
 
-    /* The visitor may use these fields. */
-    struct kl_iter *it;
-    struct kl_key prefix;  /* the current scope and id */
-    struct kl_scope scope; /* points into `prefix` */
-    uint32_t id;
+    struct kl_partitions at; /* the current partition, for the visitor */
 };
 /* Visits the partitions that the backup includes. Returns KL_E_CANCELLED if the job is stopped. */
 enum kl_rc kl__backup_pass_run(struct kl__backup_pass *pass, struct kl_err *err);

@@ -22,7 +22,6 @@
 #include <stdlib.h>
 
 /* The subject of a job states what its id is, if that is known. */
-#define USER_SUBJECT "user"
 #define INDEX_SUBJECT "index"
 #define SHARED_SUBJECT "shared"
 #define SHARED_INDEX_SUBJECT "shared index"
@@ -117,29 +116,8 @@ static bool is_shared(struct kl__job *job) {
     return has_subject(job, SHARED_SUBJECT) || has_subject(job, SHARED_INDEX_SUBJECT);
 }
 
-static enum kl_rc stop_at_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) { return KL_E_EXISTS; }
-
 /* The phases of the walk, whose order is stored. */
 enum { UPLOADS, INDEX_KEYS, PRIMARY_KEYS, HOT_ROWS, SEGMENTS, MARKS, HISTORY };
-
-/* Disables the phases that cannot find a key of a USER table, because each would pass through all users. A search
- * replaces several of them, and ends at the first user who has a key. */
-static enum kl_rc skip_empty_phases(struct kl_engine *e, struct kl__walk_phase *phases, struct kl_err *err) {
-    static const enum kl_cf searched[] = {KL_CF_IDX, KL_CF_SEG, KL_CF_ROW};
-    bool has_keys[KL_CF_COUNT] = {0};
-    for (size_t i = 0; i < KL_LEN(searched); i++) {
-        const enum kl_rc rc = kl__each_partition_in(e, searched[i], phases[HOT_ROWS].id, stop_at_partition, NULL, err);
-        has_keys[searched[i]] = rc == KL_E_EXISTS;
-        KL_TRY(rc == KL_E_EXISTS ? KL_OK : rc);
-    }
-    has_keys[KL_CF_PK] = has_keys[KL_CF_ROW] || has_keys[KL_CF_SEG]; /* the entries are deleted before their rows */
-    for (struct kl__walk_phase *p = phases; p <= phases + SEGMENTS; p++) {
-        if (!has_keys[p->cf]) {
-            p->visit_key = p->visit_partition = NULL;
-        }
-    }
-    return KL_OK;
-}
 
 /* Deletes the keys of the table or index in all column families. */
 static enum kl_rc remove_keys(struct kl_engine *e, struct removal *r, struct kl_err *err) {
@@ -155,9 +133,6 @@ static enum kl_rc remove_keys(struct kl_engine *e, struct removal *r, struct kl_
         [MARKS] = {KL_CF_DEAD, r->table, .visit_partition = delete_keys}, /* or records staged by a restore */
         [HISTORY] = {KL_CF_DEAD, KL_HISTORY_ID, kl_key_view(&table), .visit_partition = add_item_and_delete},
     };
-    if (has_subject(r->job, USER_SUBJECT)) {
-        KL_TRY(skip_empty_phases(e, phases, err));
-    }
     r->walk = (struct kl__walk){.engine = e,
         .kind = KL__WALK_CLEANUP,
         .number = r->table,
@@ -242,8 +217,8 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_tabl
         .kind = "cleanup", .table = table, .parameters = kl_slice_str(parameters), .key = kl_slice_str(key)};
     if (kl__has_only_shared_keys(t)) {
         r.subject = kl_slice_str(is_index ? SHARED_INDEX_SUBJECT : SHARED_SUBJECT);
-    } else if (t != NULL) {
-        r.subject = kl_slice_str(is_index ? INDEX_SUBJECT : USER_SUBJECT);
+    } else if (is_index) {
+        r.subject = kl_slice_str(INDEX_SUBJECT);
     }
 
     /* An erasure finds dropped rows only through their jobs, and ordinary users cannot define tables. */

@@ -1,9 +1,8 @@
 /* Iterates over the partitions of a table.
  *
- * All rows of one user form a contiguous key range, so a table's rows form one short subrange for each user. The
- * iteration makes one pass in key order. It advances to the key prefix `scope | table`, and then past that scope. A
- * SHARED table has a single partition, so its iteration reads no user's keys. */
-#include "kv/advance.h"
+ * The iteration makes one pass in key order (kv/partitions.h). A SHARED table has a single partition, so its iteration
+ * reads no user's keys. */
+#include "kv/partitions.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/stream/rows.h"
 #include "storage/writer/walk.h"
@@ -30,77 +29,50 @@ static struct kl_iter *open_iterator(const struct walk *walk, enum kl_cf cf) {
     const struct kl_iter_options options = {
         .cf = cf, .prefix = walk->is_shared ? kl_key_view(&prefix) : KL_SLICE_NONE, .snap = walk->snap};
     struct kl_iter *it = kl_iter_new(walk->engine->options.store, &options);
-    kl__seek_shard(it, walk->skips_shared ? KL_SHARD_USER0 : KL_SHARD_SHARED);
+    if (walk->is_shared) {
+        kl_iter_seek_first(it);
+    } else {
+        const uint16_t last = (uint16_t)(walk->engine->n_shards - 1);
+        kl__seek_shards(it, walk->skips_shared ? KL_SHARD_USER0 : KL_SHARD_SHARED, last);
+    }
     return it;
 }
 
-/* Moves forward to the next key under walk->id, unless the iterator is on one. Sets *ret to the prefix of that key's
- * partition, or to an empty key if there is none. */
-static enum kl_rc find_partition(const struct walk *walk, struct kl_iter *it, struct kl_key *ret, struct kl_err *err) {
-    while (kl__shard_at(it) < walk->engine->n_shards) {
-        struct kl_scope scope;
-        struct kl_slice rest;
-        uint32_t id;
-        if (kl_key_parse(kl_iter_key(it), &scope, &id, &rest) != KL_OK) {
-            return kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");
-        }
+/* Moves forward to the next partition, unless the cursor is in one. Sets *ret_found to whether there is one. */
+static enum kl_rc find_partition(
+    const struct walk *walk, struct kl_partitions *p, bool *ret_found, struct kl_err *err) {
+    enum kl_rc rc;
+    do {
         if (walk->probes_left != NULL && (*walk->probes_left)-- == 0) {
             return KL_E_END;
         }
-        kl_key_partition(ret, &scope, walk->id);
-        if (id == walk->id) {
-            return KL_OK;
-        }
-        if (id > walk->id) {
-            kl_key_scope(ret, &scope);
-            kl_key_next_prefix(ret);
-        }
-        kl_iter_advance(it, kl_key_view(ret));
-    }
-    ret->len = 0;
-    return kl_iter_status(it, err);
+        rc = kl_partitions_step(p, err);
+    } while (rc == KL_E_NOT_FOUND);
+    *ret_found = rc == KL_OK;
+    return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Visits the partitions of all `n` iterators in key order, each once. */
-static enum kl_rc merge_partitions(const struct walk *walk, struct kl_iter **its, size_t n, struct kl_err *err) {
-    struct kl_key found[2];
-    KL_ASSERT(n <= KL_LEN(found));
-    for (size_t i = 0; i < n; i++) {
-        KL_TRY(find_partition(walk, its[i], &found[i], err));
-    }
-    for (;;) {
-        const struct kl_key *first = NULL;
-        for (const struct kl_key *k = found; k < found + n; k++) {
-            first = k->len > 0 && (first == NULL || kl_slice_cmp(kl_key_view(k), kl_key_view(first)) < 0) ? k : first;
-        }
-        if (first == NULL) {
-            return KL_OK;
-        }
-
-        struct kl_scope scope;
-        struct kl_slice rest;
-        struct kl_key end;
-        uint32_t id;
-        KL_TRY(kl_key_parse(kl_key_view(first), &scope, &id, &rest));
-        KL_TRY(walk->visit(walk->ctx, &scope, err));
-        kl_key_scope(&end, &scope);
-        kl_key_next_prefix(&end);
-        for (size_t i = 0; i < n; i++) {
-            if (found[i].len > 0 && kl_slice_cmp(kl_key_view(&found[i]), kl_key_view(&end)) < 0) {
-                kl_iter_advance(its[i], kl_key_view(&end));
-                KL_TRY(find_partition(walk, its[i], &found[i], err));
-            }
-        }
-    }
-}
-
-/* Calls the visitor for each scope that has keys under walk->id. */
+/* Calls the visitor for each scope that has keys under walk->id, in key order. */
 static enum kl_rc walk_shards(const struct walk *walk, struct kl_err *err) {
-    struct kl_iter *its[] = {open_iterator(walk, walk->cf), walk->has_segments ? open_iterator(walk, KL_CF_SEG) : NULL};
-    const enum kl_rc rc = merge_partitions(walk, its, walk->has_segments ? 2 : 1, err);
-    kl_iter_free(its[0]);
-    kl_iter_free(its[1]);
-    return rc;
+    kl_auto_iter *hot = open_iterator(walk, walk->cf);
+    kl_auto_iter *archived = walk->has_segments ? open_iterator(walk, KL_CF_SEG) : NULL;
+    struct kl_partitions a = {.it = hot, .ids = &walk->id, .n_ids = 1}, b = {.it = archived, .ids = a.ids, .n_ids = 1};
+    bool has_a = false, has_b = false;
+    KL_TRY(find_partition(walk, &a, &has_a, err));
+    KL_TRY(archived != NULL ? find_partition(walk, &b, &has_b, err) : KL_OK);
+    while (has_a || has_b) {
+        const int order = has_a && has_b ? kl_slice_cmp(kl_key_view(&a.prefix), kl_key_view(&b.prefix)) : has_b - has_a;
+        KL_TRY(walk->visit(walk->ctx, order <= 0 ? &a.scope : &b.scope, err));
+        if (order <= 0) {
+            kl_partitions_leave(&a);
+            KL_TRY(find_partition(walk, &a, &has_a, err));
+        }
+        if (order >= 0) {
+            kl_partitions_leave(&b);
+            KL_TRY(find_partition(walk, &b, &has_b, err));
+        }
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__each_partition_in(

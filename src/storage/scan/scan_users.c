@@ -1,7 +1,8 @@
 /* The scan reads one key range after another: each user shard or, if the query lists values of _user, each of those
  * partitions. A range has three iterators, for hot rows, segment records and delete markers. All three are ordered by
- * scope | table | _seq and only move forward, so the scan is a merge and its memory does not depend on the number of
- * users. A partition's segments are read first, because the last one determines which hot rows are leftover copies.
+ * scope | table | _seq and only move forward, so the scan is a merge, and needs only eight bytes for each user
+ * (account_survey.h). A partition's segments are read first, because the last one determines which hot rows are
+ * leftover copies.
  *
  * The scan adds nothing to the caches, where it would evict the data of active users.
  *
@@ -17,9 +18,11 @@
 
 #include "kv/advance.h"
 #include "kv/key.h"
+#include "kv/partitions.h"
 #include "sql/exec/exec.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
+#include "storage/scan/account_survey.h"
 #include "storage/scan/scan_internal.h"
 #include "storage/writer/replicate.h"
 
@@ -41,8 +44,10 @@ struct users_scan {
     struct kl__users_reader reader;
     struct kl_slice id_prefix;    /* the part of the reader's FOR pattern before the first % */
     struct kl_range_values users; /* the query's condition on _user */
+    struct kl__account_survey accounts;
     size_t next_range;
-    struct kl_iter *rows, *segments, *marks; /* iterators of the current range, or NULL */
+    struct kl_partitions rows, segments; /* they own the iterators of the current range, or have none */
+    struct kl_iter *marks;
     uint64_t steps;
 
     /* the current partition */
@@ -99,10 +104,10 @@ static struct kl_iter *open_iterator(const struct users_scan *s, uint16_t shard,
 }
 
 static void close_range(struct users_scan *s) {
-    kl_iter_free(s->rows);
-    kl_iter_free(s->segments);
+    kl_iter_free(s->rows.it);
+    kl_iter_free(s->segments.it);
     kl_iter_free(s->marks);
-    s->rows = s->segments = s->marks = NULL;
+    s->rows.it = s->segments.it = s->marks = NULL;
 }
 
 /* ---- ranges ---- */
@@ -183,8 +188,8 @@ static enum kl_rc open_local_range(struct users_scan *s, const struct kl_scope *
     if (scope->user.len == 0) {
         s->prefix.len = SHARD_BYTES;
     }
-    s->rows = open_iterator(s, scope->shard, KL_CF_ROW);
-    s->segments = open_iterator(s, scope->shard, KL_CF_SEG);
+    s->rows.it = open_iterator(s, scope->shard, KL_CF_ROW);
+    s->segments.it = open_iterator(s, scope->shard, KL_CF_SEG);
     s->marks = open_iterator(s, scope->shard, KL_CF_DEAD);
     return KL_OK;
 }
@@ -218,84 +223,72 @@ static enum kl_rc open_range(struct users_scan *s, struct kl_err *err) {
 
 /* ---- finding partitions ---- */
 
-/* Moves forward until the iterator ends, or is on a key of the table whose user id starts with s->id_prefix. */
-static enum kl_rc seek_table(struct users_scan *s, struct kl_iter *it, struct kl_err *err) {
-    while (kl_iter_valid(it)) {
-        struct kl_scope scope;
-        struct kl_slice rest;
-        struct kl_key next;
-        uint32_t table;
-        KL_TRY(count_step(s, err));
-        if (kl_key_parse(kl_iter_key(it), &scope, &table, &rest) != KL_OK) {
-            return kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");
-        }
-
-        kl_key_scope(&next, &scope);
-        if (!kl_slice_starts_with(scope.user, s->id_prefix)) {
-            /* Ids are ordered by length first, so there is one run of matching ids for each length. */
-            next.len = SCOPE_HEAD_BYTES;
-            if (scope.user.len >= s->id_prefix.len && kl_slice_cmp(scope.user, s->id_prefix) < 0) {
-                kl_key_append(&next, s->id_prefix);
-            } else {
-                kl_key_next_prefix(&next);
-            }
-        } else if (table < s->base.table->id) {
-            kl_key_append_be32(&next, s->base.table->id);
-        } else if (table > s->base.table->id) {
-            kl_key_next_prefix(&next);
-        } else {
-            return KL_OK;
-        }
-        kl_iter_advance(it, kl_key_view(&next));
+/* Moves past the users whose ids do not start with s->id_prefix. Returns false if the current user's id does. */
+static bool skip_other_users(const struct users_scan *s, struct kl_iter *it) {
+    struct kl_scope scope;
+    struct kl_slice rest;
+    uint32_t table;
+    if (s->id_prefix.len == 0 || !kl_iter_valid(it) || kl_key_parse(kl_iter_key(it), &scope, &table, &rest) != KL_OK ||
+        kl_slice_starts_with(scope.user, s->id_prefix)) {
+        return false;
     }
-    return kl_iter_status(it, err);
+    /* Ids are ordered by length first, so there is one run of matching ids for each length. */
+    struct kl_key next;
+    kl_key_scope(&next, &scope);
+    next.len = SCOPE_HEAD_BYTES;
+    if (scope.user.len >= s->id_prefix.len && kl_slice_cmp(scope.user, s->id_prefix) < 0) {
+        kl_key_append(&next, s->id_prefix);
+    } else {
+        kl_key_next_prefix(&next);
+    }
+    kl_iter_advance(it, kl_key_view(&next));
+    return true;
+}
+
+/* Moves forward to a key of the table whose user id starts with s->id_prefix. Sets *ret_found to whether one exists. */
+static enum kl_rc seek_table(struct users_scan *s, struct kl_partitions *p, bool *ret_found, struct kl_err *err) {
+    enum kl_rc rc;
+    do {
+        KL_TRY(count_step(s, err));
+        rc = skip_other_users(s, p->it) ? KL_E_NOT_FOUND : kl_partitions_step(p, err);
+    } while (rc == KL_E_NOT_FOUND);
+    *ret_found = rc == KL_OK;
+    return rc == KL_E_END ? KL_OK : rc;
 }
 
 /* Sets *ret to whether the query may need the user's rows, and the reader may act as that user. */
-static enum kl_rc includes_user(const struct users_scan *s, struct kl_slice id, bool *ret, struct kl_err *err) {
+static enum kl_rc includes_user(struct users_scan *s, struct kl_slice id, bool *ret, struct kl_err *err) {
     const struct kl__users_reader *reader = &s->reader;
     const struct kl_range_values *users = &s->users;
     bool is_outside = users->n_in == 0 && ((!users->lo.null && kl_slice_cmp(id, kl_val_slice(&users->lo)) < 0) ||
                                               (!users->hi.null && kl_slice_cmp(id, kl_val_slice(&users->hi)) > 0));
-    *ret = false;
-    if (is_outside || !kl_acts_for_user(reader->acts_for, id)) {
-        return KL_OK;
-    }
-
-    enum kl_role role;
-    enum kl_rc rc = kl_user_role_at(s->partition.engine->options.store, s->partition.snap, id, &role, err);
-    *ret = rc == KL_OK && kl_auth_may_act_as(reader->account, reader->role, reader->acts_for, id, role, NULL) == KL_OK;
-    return kl_ignore_missing(rc);
+    *ret = !is_outside && kl_acts_for_user(reader->acts_for, id);
+    return *ret ? kl__account_is_included(&s->accounts, id, ret, err) : KL_OK;
 }
 
 /* Moves to the next partition that has hot or archived rows and is included. Returns KL_E_END if there is none. */
 static enum kl_rc next_partition(struct users_scan *s, struct kl_err *err) {
     for (;;) {
         KL_TRY(count_step(s, err));
-        if (s->rows == NULL) {
+        if (s->rows.it == NULL) {
             KL_TRY(open_range(s, err));
         }
         if (s->phase == REMOTE_ROWS) {
             return KL_OK;
         }
-        KL_TRY(seek_table(s, s->rows, err));
-        KL_TRY(seek_table(s, s->segments, err));
-        struct kl_iter *first = s->rows;
-        if (!kl_iter_valid(first) ||
-            (kl_iter_valid(s->segments) && kl_slice_cmp(kl_iter_key(s->segments), kl_iter_key(first)) < 0)) {
-            first = s->segments;
-        }
-        if (!kl_iter_valid(first)) {
+        bool has_rows, has_segments, is_included;
+        KL_TRY(seek_table(s, &s->rows, &has_rows, err));
+        KL_TRY(seek_table(s, &s->segments, &has_segments, err));
+        if (!has_rows && !has_segments) {
             close_range(s);
             continue;
         }
 
+        const struct kl_slice hot = kl_key_view(&s->rows.prefix), archived = kl_key_view(&s->segments.prefix);
+        const bool is_hot_first = has_rows && (!has_segments || kl_slice_cmp(hot, archived) <= 0);
         struct kl_scope *scope = &s->partition.scope;
-        struct kl_slice rest;
-        uint32_t table;
-        bool is_included;
-        KL_TRY(kl_key_parse(kl_iter_key(first), scope, &table, &rest));
-        kl_key_partition(&s->prefix, scope, table);
+        *scope = is_hot_first ? s->rows.scope : s->segments.scope;
+        kl_key_partition(&s->prefix, scope, s->base.table->id);
         scope->user.ptr = s->prefix.data + SCOPE_HEAD_BYTES;
         KL_TRY(includes_user(s, scope->user, &is_included, err));
         if (is_included) {
@@ -305,8 +298,8 @@ static enum kl_rc next_partition(struct users_scan *s, struct kl_err *err) {
             return KL_OK;
         }
         kl_key_next_prefix(&s->prefix);
-        kl_iter_advance(s->rows, kl_key_view(&s->prefix));
-        kl_iter_advance(s->segments, kl_key_view(&s->prefix));
+        kl_iter_advance(s->rows.it, kl_key_view(&s->prefix));
+        kl_iter_advance(s->segments.it, kl_key_view(&s->prefix));
     }
 }
 
@@ -317,10 +310,10 @@ static enum kl_rc next_block(struct users_scan *s, struct kl_err *err) {
     kl_block_release(s->block);
     s->block = NULL;
     while (s->next_group == s->segment.n_groups) {
-        KL_TRY(check_prefix(s->segments, &s->prefix, err));
+        KL_TRY(check_prefix(s->segments.it, &s->prefix, err));
         kl_arena_reset(&s->record);
-        KL_TRY(kl__segment_of(&s->partition, s->segments, &s->record, &s->segment, err));
-        kl_iter_next(s->segments);
+        KL_TRY(kl__segment_of(&s->partition, s->segments.it, &s->record, &s->segment, err));
+        kl_iter_next(s->segments.it);
         s->next_group = kl__segment_may_match(&s->partition, &s->segment) ? 0 : s->segment.n_groups;
     }
     s->next_row = 0;
@@ -349,13 +342,13 @@ static enum kl_rc next_archived(struct users_scan *s, struct kl_slice *ret, int6
 
 static enum kl_rc next_hot(struct users_scan *s, struct kl_slice *ret, int64_t *ret_seq, struct kl_err *err) {
     if (s->is_on_returned_row) {
-        kl_iter_next(s->rows);
+        kl_iter_next(s->rows.it);
         s->is_on_returned_row = false;
     }
-    KL_TRY(check_prefix(s->rows, &s->prefix, err));
+    KL_TRY(check_prefix(s->rows.it, &s->prefix, err));
     s->is_on_returned_row = true;
-    *ret = kl_iter_value(s->rows);
-    *ret_seq = kl_key_row_seq(kl_iter_key(s->rows));
+    *ret = kl_iter_value(s->rows.it);
+    *ret_seq = kl_key_row_seq(kl_iter_key(s->rows.it));
     return KL_OK;
 }
 
@@ -372,7 +365,7 @@ static enum kl_rc next_encoded(struct users_scan *s, struct kl_slice *ret, int64
             }
             struct kl_key first_hot;
             kl_key_row(&first_hot, &s->partition.scope, s->base.table->id, s->segment.last_seq + 1);
-            kl_iter_advance(s->rows, kl_key_view(&first_hot));
+            kl_iter_advance(s->rows.it, kl_key_view(&first_hot));
             s->phase = HOT_ROWS;
         }
         enum kl_rc rc = s->phase == REMOTE_ROWS ? next_remote(s, ret, ret_seq, err) : next_hot(s, ret, ret_seq, err);
@@ -418,6 +411,7 @@ static void users_close(struct kl_source *source) {
     struct users_scan *s = KL_CONTAINER_OF(source, struct users_scan, base.source);
     close_range(s);
     kl_block_release(s->block);
+    kl__account_survey_deinit(&s->accounts);
     kl_arena_deinit(&s->record);
     kl_buf_deinit(&s->page);
     free(s);
@@ -439,11 +433,15 @@ static struct users_scan *scan_new(
         }
     }
 
+    s->rows.ids = s->segments.ids = &stored->id;
+    s->rows.n_ids = s->segments.n_ids = 1;
     s->reader = *reader;
     s->id_prefix = kl_slice(reader->acts_for.ptr, 0);
     while (s->id_prefix.len < reader->acts_for.len && reader->acts_for.ptr[s->id_prefix.len] != '%') {
         s->id_prefix.len++;
     }
+    s->accounts = (struct kl__account_survey){
+        .store = e->options.store, .snap = scan->snap, .reader = &s->reader, .id_prefix = s->id_prefix};
     s->partition = (struct kl__partition){.engine = e,
         .thread = scan->thread,
         .table = stored,
@@ -649,9 +647,10 @@ static enum kl_rc open_cursor(struct cursor *c, struct kl_err *err) {
         &(struct kl_scan){.thread = KL_THREAD_BACKGROUND, .snap = c->snap, .until = &c->until, .bypass_policies = true},
         t, &reader);
     c->scan->has_one_range = true;
+    kl__account_survey_deinit(&c->scan->accounts); /* a page would end before the survey */
     KL_TRY(open_local_range(c->scan, &scope, err));
-    kl_iter_advance(c->scan->rows, kl_key_view(&from));
-    kl_iter_advance(c->scan->segments, kl_key_view(&from));
+    kl_iter_advance(c->scan->rows.it, kl_key_view(&from));
+    kl_iter_advance(c->scan->segments.it, kl_key_view(&from));
     return KL_OK;
 }
 

@@ -1,4 +1,4 @@
-/* Gives one transaction the exclusive use of a partition. */
+/* Gives one transaction the exclusive use of a partition, or one command that of all shards. */
 #ifndef KL_STORAGE_WRITER_EXCLUSIVE_H
 #define KL_STORAGE_WRITER_EXCLUSIVE_H
 
@@ -20,5 +20,9 @@ bool kl__scope_is_closed(const struct kl_engine *e, const struct kl_scope *scope
 /* Suspends the task until any closed (exclusively used) partition of this writer is reopened, and then runs it again on
  * this writer. */
 void kl__wait_for_opening(struct kl__writer *w, struct kl_task *t);
+
+/* Posts a command for KL_SHARD_META, which is committed alone while the other writers are paused. Its batch may
+ * therefore change the keys of any shard. It is never rejected. The server must not be sharded. */
+void kl__cmd_post_alone(struct kl__cmd *c);
 
 #endif

@@ -3,7 +3,10 @@
 #include "catalog/sequence.h"
 #include "kv/advance.h"
 #include "kv/key.h"
+#include "storage/writer/exclusive.h"
 #include "storage/writer/shard_map.h"
+
+#include <endian.h>
 
 #define STEP_OPERATIONS 4096
 #define STEP_BYTES ((size_t)1 << 20)
@@ -14,6 +17,7 @@
  * first reader after each new one. */
 #define RANGE_KEYS 4096
 #define RANGE_BYTES ((uint64_t)4 << 20)
+constexpr uint16_t ALL_SHARDS = UINT16_MAX; /* the shard of a commit that spans them */
 
 /* ---- the position ---- */
 
@@ -37,6 +41,7 @@ static enum kl_rc load_position(struct kl__walk *walk, struct kl_err *err) {
     struct kl_reader r;
     walk->phase = walk->cursor.len = 0;
     walk->shard = KL_SHARD_SHARED;
+    walk->search = (struct kl_partitions_search){0};
     enum kl_rc rc = kl_kv_get(
         walk->engine->options.store, NULL, KL_CF_META, position_key(walk->kind, walk->number, &key), &record, err);
     if (rc != KL_OK) {
@@ -108,6 +113,11 @@ static bool is_full(const struct kl__walk *walk) {
     return walk->large_commit_bytes > 0 ? walk->items.len >= walk->large_commit_bytes : kl__walk_fills_commit(walk);
 }
 
+/* A large commit would otherwise end with its shard, which has only a small part of the users. */
+static bool spans_shards(const struct kl__walk *walk) {
+    return walk->large_commit_bytes > 0 && walk->shard >= KL_SHARD_USER0 && !kl__is_sharded(walk->engine);
+}
+
 /* Commits and clears the collected work, if there is any. */
 static enum kl_rc commit_work(struct kl__walk *walk, uint16_t shard, struct kl_err *err) {
     struct command c = {.walk = walk};
@@ -119,8 +129,12 @@ static enum kl_rc commit_work(struct kl__walk *walk, uint16_t shard, struct kl_e
         KL_TRY(walk->prepare(walk, err));
     }
     KL_TRY(kl_fault_check("walk.commit", err));
-    kl__awaited_init(&c.awaited, walk->engine, shard, apply_work);
-    kl__cmd_post_always(&c.awaited.cmd);
+    kl__awaited_init(&c.awaited, walk->engine, shard == ALL_SHARDS ? KL_SHARD_META : shard, apply_work);
+    if (shard == ALL_SHARDS) {
+        kl__cmd_post_alone(&c.awaited.cmd);
+    } else {
+        kl__cmd_post_always(&c.awaited.cmd);
+    }
     KL_TRY(kl__awaited_end(&c.awaited, KL_OK, err));
     kl_batch_clear(walk->batch);
     kl_buf_clear(&walk->items);
@@ -138,7 +152,7 @@ enum kl_rc kl__walk_commit_if_full(struct kl__walk *walk, struct kl_err *err) {
     }
     KL_TRY(check_stop(walk, err));
     walk->has_committed = true;
-    return commit_work(walk, walk->shard, err);
+    return commit_work(walk, spans_shards(walk) ? ALL_SHARDS : walk->shard, err);
 }
 
 /* ---- reading ---- */
@@ -166,51 +180,46 @@ void kl__walk_delete_partition(struct kl__walk *walk) {
     kl_batch_release_save_point(walk->batch);
 }
 
-/* Sets walk->scope and walk->prefix for the scope of the current key. */
-static enum kl_rc enter_scope(struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_err *err) {
+/* Moves toward the next keys of the phase. Returns KL_OK if the iterator is on one, and sets walk->scope and
+ * walk->prefix. Otherwise it returns what kl_partitions_step does. */
+static enum kl_rc enter_partition(
+    struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_partitions *p, struct kl_err *err) {
     struct kl_slice rest;
     uint32_t id;
-    if (kl_key_parse(kl_iter_key(walk->it), &walk->scope, &id, &rest) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");
-    }
-    kl_key_partition(&walk->prefix, &walk->scope, phase->id);
+    KL_TRY(kl_partitions_step(p, err));
+    walk->prefix.len = 0;
+    kl_key_append(&walk->prefix, kl_key_view(&p->prefix));
     kl_key_append(&walk->prefix, phase->suffix);
+    kl_iter_advance(walk->it, kl_key_view(&walk->prefix));
+    if (!is_in_partition(walk)) {
+        kl_partitions_leave(p);
+        return KL_E_NOT_FOUND;
+    }
     return kl_key_parse(kl_key_view(&walk->prefix), &walk->scope, &id, &rest);
 }
 
-/* Advances to the current scope's partition if it is ahead, and otherwise to the next scope. */
-static void skip_keys(struct kl__walk *walk, bool is_ahead) {
-    struct kl_key end;
-    kl_key_scope(&end, &walk->scope);
-    kl_key_next_prefix(&end);
-    kl_iter_advance(walk->it, kl_key_view(is_ahead ? &walk->prefix : &end));
-}
-
-/* Visits keys from the cursor on until the step is full, and moves the cursor. It is empty at the end of the shard. */
-static enum kl_rc visit_keys(struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_err *err) {
-    bool has_visited = false;
+/* Visits keys from the cursor on until the step is full, and moves the cursor. It is empty at the iterator's end. */
+static enum kl_rc visit_keys(
+    struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_partitions *p, struct kl_err *err) {
+    enum kl_rc rc = KL_E_NOT_FOUND; /* of the last attempt to enter a partition */
     size_t max_visits = walk->large_commit_bytes > 0 ? LARGE_STEP_VISITS : STEP_VISITS;
-    kl_iter_seek(walk->it, kl_key_view(&walk->cursor));
-    for (size_t n = 0; n < max_visits && !is_full(walk) && !walk->has_committed && kl_iter_valid(walk->it); n++) {
-        walk->is_first_key = !has_visited || !is_in_partition(walk);
+    for (size_t n = 0; n < max_visits && !is_full(walk) && !walk->has_committed && rc != KL_E_END; n++) {
+        walk->is_first_key = rc != KL_OK || !is_in_partition(walk);
         if (walk->is_first_key) {
-            KL_TRY(enter_scope(walk, phase, err));
-            has_visited = is_in_partition(walk);
+            rc = enter_partition(walk, phase, p, err);
         }
-        if (!has_visited) {
-            skip_keys(walk, kl_slice_cmp(kl_iter_key(walk->it), kl_key_view(&walk->prefix)) < 0);
+        if (rc != KL_OK) {
+            KL_TRY(rc == KL_E_END ? KL_OK : kl_ignore_missing(rc));
         } else if (phase->visit_key != NULL) {
             KL_TRY(phase->visit_key(walk, err));
             kl_iter_next(walk->it);
         } else {
             KL_TRY(phase->visit_partition(walk, err));
-            if (is_in_partition(walk)) {
-                skip_keys(walk, false);
-            }
+            kl_partitions_leave(p);
         }
     }
     walk->cursor.len = 0;
-    if (kl_iter_valid(walk->it)) {
+    if (rc != KL_E_END && kl_iter_valid(walk->it)) {
         kl_key_append(&walk->cursor, kl_slice_head(kl_iter_key(walk->it), sizeof(walk->cursor.data)));
     }
     return KL_OK;
@@ -218,20 +227,34 @@ static enum kl_rc visit_keys(struct kl__walk *walk, const struct kl__walk_phase 
 
 static bool has_visitor(const struct kl__walk_phase *p) { return p->visit_key != NULL || p->visit_partition != NULL; }
 
+static uint16_t shard_of(struct kl_slice key) {
+    struct kl_reader r;
+    kl_reader_init(&r, key);
+    return kl_read_be16(&r);
+}
+
+static void narrow_to_shards(struct kl_iter *it, uint16_t first, uint16_t last) {
+    const uint16_t from = htobe16(first), to = htobe16(last + 1);
+    kl_iter_narrow(it, kl_slice(&from, sizeof(from)), kl_slice(&to, sizeof(to)));
+}
+
 /* Collects the work of one step. */
 static enum kl_rc read_step(struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_err *err) {
     struct kl_kv *store = walk->engine->options.store;
-    const char shard[] = {(char)(walk->shard >> 8), (char)walk->shard};
+    const uint16_t last = spans_shards(walk) ? (uint16_t)(walk->engine->n_shards - 1) : walk->shard;
     if (!has_visitor(phase)) {
         walk->cursor.len = 0;
         return KL_OK;
     }
     walk->snap = walk->fixed_snap != NULL ? walk->fixed_snap : kl_snapshot_take(store);
-    walk->it = kl_iter_new(store, &(struct kl_iter_options){.cf = phase->cf,
-                                      .prefix = {shard, sizeof(shard)},
-                                      .snap = walk->snap,
-                                      .reads_once = walk->large_commit_bytes > 0});
-    enum kl_rc rc = kl_iter_end(walk->it, visit_keys(walk, phase, err), err);
+    walk->it = kl_iter_new(store,
+        &(struct kl_iter_options){.cf = phase->cf, .snap = walk->snap, .reads_once = walk->large_commit_bytes > 0});
+    narrow_to_shards(walk->it, walk->shard, last);
+    kl_iter_seek(walk->it, kl_key_view(&walk->cursor));
+    struct kl_partitions p = {.it = walk->it, .ids = &phase->id, .n_ids = 1, .search = walk->search};
+    enum kl_rc rc = kl_iter_end(walk->it, visit_keys(walk, phase, &p, err), err);
+    walk->search = p.search;
+    walk->shard = walk->cursor.len > 0 ? shard_of(kl_key_view(&walk->cursor)) : last;
     if (walk->fixed_snap == NULL) {
         kl_snapshot_release(store, walk->snap);
     }
@@ -251,35 +274,29 @@ bool kl__is_shared_table_id(struct kl_engine *e, uint32_t id) {
     return kl__has_only_shared_keys(kl_cat_table_by_id(cat, id));
 }
 
-void kl__seek_shard(struct kl_iter *it, uint16_t shard) {
-    const char prefix[] = {(char)(shard >> 8), (char)shard};
-    kl_iter_seek(it, kl_slice(prefix, sizeof(prefix)));
-}
-
-uint16_t kl__shard_at(struct kl_iter *it) {
-    if (!kl_iter_valid(it)) {
-        return UINT16_MAX;
-    }
-    struct kl_reader key;
-    kl_reader_init(&key, kl_iter_key(it));
-    uint16_t shard = kl_read_be16(&key);
-    return key.failed ? UINT16_MAX : shard;
+void kl__seek_shards(struct kl_iter *it, uint16_t first, uint16_t last) {
+    narrow_to_shards(it, first, last);
+    kl_iter_seek_first(it);
 }
 
 /* Moves to the next shard that has keys in the phase's column family, or else to the next phase. Skipping a shard that
  * is empty now is the same as reading it now. */
 static enum kl_rc leave_shard(struct kl__walk *walk, struct kl_err *err) {
-    uint16_t next = UINT16_MAX;
-    if (!walk->is_shared && has_visitor(&walk->phases[walk->phase])) {
-        const struct kl_iter_options options = {.cf = walk->phases[walk->phase].cf, .snap = walk->fixed_snap};
-        struct kl_iter *it = kl_iter_new(walk->engine->options.store, &options);
-        kl__seek_shard(it, walk->shard + 1);
-        next = kl__shard_at(it);
-        KL_TRY(kl_iter_end(it, KL_OK, err));
+    const struct kl__walk_phase *phase = &walk->phases[walk->phase];
+    const uint16_t last = (uint16_t)(walk->engine->n_shards - 1);
+    if (!walk->is_shared && has_visitor(phase) && walk->search.state != KL_PARTITIONS_NONE && walk->shard < last) {
+        const struct kl_iter_options options = {.cf = phase->cf, .snap = walk->fixed_snap};
+        kl_auto_iter *it = kl_iter_new(walk->engine->options.store, &options);
+        kl__seek_shards(it, walk->shard + 1, last);
+        if (kl_iter_valid(it)) {
+            walk->shard = KL_MAX(shard_of(kl_iter_key(it)), walk->shard + 1);
+            return KL_OK;
+        }
+        KL_TRY(kl_iter_status(it, err));
     }
-    const bool is_last = next >= walk->engine->n_shards;
-    walk->shard = is_last ? KL_SHARD_SHARED : next;
-    walk->phase += is_last;
+    walk->shard = KL_SHARD_SHARED;
+    walk->phase++;
+    walk->search = (struct kl_partitions_search){0};
     return KL_OK;
 }
 
@@ -300,6 +317,7 @@ static enum kl_rc run_step(struct kl__walk *walk, struct kl_err *err) {
         return KL_E_END;
     }
 
+    shard = spans_shards(walk) ? ALL_SHARDS : shard;
     if (is_owned) {
         KL_TRY(read_step(walk, &walk->phases[walk->phase], err));
     } else {

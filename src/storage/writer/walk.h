@@ -11,6 +11,7 @@
 #ifndef KL_STORAGE_WRITER_WALK_H
 #define KL_STORAGE_WRITER_WALK_H
 
+#include "kv/partitions.h"
 #include "storage/writer/writer.h"
 
 /* These values are stored on disk. */
@@ -42,7 +43,8 @@ struct kl__walk {
     kl__walk_fn *step;
     /* Runs before each commit, on the walk's thread. */
     kl__walk_fn *prepare;
-    /* If not 0, a commit has up to this many bytes, and a step reads many more keys. May change between steps. */
+    /* If not 0, a commit has up to this many bytes, and a step reads many more keys. On an unsharded server, they
+     * can belong to several shards, and `apply` then runs while all writers are paused. May change between steps. */
     size_t large_commit_bytes;
     /* Adds `items` to the commit, before `batch`. Runs on the shard's writer thread. */
     enum kl_rc (*apply)(struct kl__walk *walk, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
@@ -61,6 +63,7 @@ struct kl__walk {
     size_t phase;
     uint16_t shard; /* 0 before the first step */
     struct kl_key cursor;
+    struct kl_partitions_search search; /* for the phase's id */
     bool has_committed; /* the current step has committed work already, and ends after the current partition */
     bool is_saved;
     unsigned unsaved_steps;
@@ -71,10 +74,8 @@ bool kl__has_only_shared_keys(const struct kl_table *t);
 /* Works like kl__has_only_shared_keys for an id in the current catalog. */
 bool kl__is_shared_table_id(struct kl_engine *e, uint32_t id);
 
-/* Moves an iterator without a prefix to the first key of the shard, or of the next shard that has keys. */
-void kl__seek_shard(struct kl_iter *it, uint16_t shard);
-/* Returns the shard of the iterator's current key, or UINT16_MAX if it has none. */
-uint16_t kl__shard_at(struct kl_iter *it);
+/* Restricts an iterator without a prefix to the shards from `first` to `last`, and moves it to their first key. */
+void kl__seek_shards(struct kl_iter *it, uint16_t first, uint16_t last);
 
 /* Returns true if the collected work fills a commit of the ordinary size. */
 bool kl__walk_fills_commit(const struct kl__walk *walk);

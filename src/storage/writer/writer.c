@@ -141,6 +141,22 @@ void kl__cmd_post_always(struct kl__cmd *c) {
     kl_mailbox_post_always(&writer_of(c->engine, c->shard)->box, &c->task);
 }
 
+static void run_cmd_alone(struct kl_task *t) {
+    struct kl__writer *w = kl__writer_current();
+    kl__writer_flush(w);
+    kl__writer_refresh(w);
+    kl__writers_pause_for_rows(w);
+    run_cmd(t);
+    kl__writer_flush(w);
+    kl__writers_resume(w);
+}
+
+void kl__cmd_post_alone(struct kl__cmd *c) {
+    KL_ASSERT(c->shard == KL_SHARD_META && c->is_closed == NULL && !kl__is_sharded(c->engine));
+    c->task.run = run_cmd_alone;
+    kl_mailbox_post_always(&c->engine->writers[0].box, &c->task);
+}
+
 void kl__awaited_init(struct kl__awaited *a, struct kl_engine *e, uint16_t shard,
     enum kl_rc (*apply)(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s)) {
     *a = (struct kl__awaited){.cmd = {.engine = e, .shard = shard, .apply = apply, .finish = kl__awaited_finish}};

@@ -3,6 +3,7 @@
 // Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
+import { checkData } from '../lib/cold.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
@@ -70,8 +71,9 @@ describe('jobs over all partitions', { concurrency: true }, () => {
     test(`resume after a crash at ${fault}`, { list: 'test-long' }, async (t) => {
       const { root, restart, crash, untilCleaned } = await start(t);
       const query = 'SELECT id FROM m WHERE v = 2';
-      await crash(fault, 'CREATE INDEX by_v ON m (v)');
-      await restart('walk.commit:7!'); // starting over would need a commit for each of the eight shards
+      const unsorted = 'index.sort:1+'; // as in a cluster, each commit then has one shard
+      await crash(`${fault},${unsorted}`, 'CREATE INDEX by_v ON m (v)');
+      await restart(`walk.commit:7!,${unsorted}`); // starting over would need a commit for each of the eight shards
       await eventually(async () => assert.match(String(await root.rows(`EXPLAIN ${query}`)), /by_v/));
       for (const name of names) assert.deepEqual(await root.rows(`EXECUTE AS USER '${name}' (${query})`), [[2]]);
       await crash(fault, 'DROP TABLE m');
@@ -79,4 +81,17 @@ describe('jobs over all partitions', { concurrency: true }, () => {
       await untilCleaned(2);
     });
   }
+
+  test('a sorted index build resumes in the middle of the shards', { list: 'test-long' }, async (t) => {
+    const { server, root, restart, crash } = await start(t);
+    await root.all(`CREATE USER TABLE wide (k TEXT); EXECUTE AS ALL USERS (
+      INSERT INTO wide SELECT g || repeat('x', 2000) FROM generate_series(1, 100) g)`); // fills two runs
+    await crash('walk.commit:2!', 'CREATE INDEX by_k ON wide (k)');
+    await restart();
+    await eventually(async () =>
+      assert.match(String(await root.rows(`EXPLAIN SELECT k FROM wide ORDER BY k LIMIT 1`)), /by_k/),
+    );
+    await server.stop();
+    assert.match(checkData(server.dataDir), /no problems/i);
+  });
 });
