@@ -556,7 +556,8 @@ static enum kl_rc run_erasure(struct kl_engine *e, const struct kl__erasure_stat
     return kl__request_run_blocking(e, &x, err);
 }
 
-/* An erasure's cascade that runs in batches. Its hooks restrict each batch as if a cascade had reached it. */
+/* An erasure's cascade that runs in batches. A batch deletes its rows directly, so the foreign key code does not pass
+ * them to the erasure's check_cascade. The hooks below do that instead, and forward the other calls. */
 struct erasure_cascade {
     struct kl__cascade cascade;
     struct kl__erasure_hooks hooks;
@@ -583,7 +584,8 @@ static enum kl_rc on_change(
 
 static bool on_blocked(struct kl__erasure_hooks *h, int64_t seq, const struct kl_err *reason) { return false; }
 
-/* Implements kl__cascade.query. Only a request with an account hook can read a table that a restore has closed. */
+/* Implements kl__cascade.query. The query has an account hook although it writes nothing, because a restore closes its
+ * tables to all other requests. */
 static enum kl_rc run_query(struct kl__cascade *c, struct kl_exec *exec, struct kl_err *err) {
     const struct kl__erasure_statement *s = KL_CONTAINER_OF(c, struct erasure_cascade, cascade)->statement;
     struct kl__account_hook hook = {.apply = add_nothing, .erasure = s->hooks};
@@ -614,7 +616,8 @@ static enum kl_rc erase(struct kl_engine *e, const struct kl__erasure_statement 
         .statement = s,
     };
     const struct kl_exec_part where = {s->condition, s->params, s->n_params};
-    return kl__cascade_in_batches(&x.cascade, s->cascades_from, &where, err);
+    return batched->only_checks ? kl__cascade_check(&x.cascade, s->cascades_from, &where, err)
+                                : kl__cascade_in_batches(&x.cascade, s->cascades_from, &where, err);
 }
 
 /* Implements kl__account_row_ops.drop. */

@@ -3,10 +3,14 @@
  * they may reference older ones. A batch that is too large is halved, and a single row is split like the parent.
  *
  * Before the first batch, a search follows the cascade level by level, as long as a protected row can lie ahead. The
- * condition of a level contains that of the previous one, so that a concurrent update hides no subtree. */
+ * condition of a level contains that of the previous one, so that a concurrent update hides no subtree.
+ *
+ * That search rejects every protecting row, because the batches have their own order. A single statement accepts one
+ * that it has deleted before it checks the key, so kl__cascade_check follows the rounds of txn/dml/foreign_keys.c. */
 #include "engine/cascade.h"
 #include "catalog/domain.h"
 #include "engine/request_runner.h"
+#include "txn/dml/foreign_keys.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -273,6 +277,127 @@ static enum kl_rc check_unprotected(struct splitting *x, const struct kl_table *
     return KL_OK;
 }
 
+/* ---- the outcome of a single statement ---- */
+
+/* Rows of one table that the statement deletes, in the order of their rounds. */
+struct deletion {
+    const struct kl_table *table;
+    struct kl_buf condition;
+};
+
+struct simulation {
+    struct splitting *search;
+    const struct kl_exec_part *root;
+    struct deletion *all;
+    size_t n, cap;
+};
+
+/* The times at which a statement handles a key. */
+enum phase { BEFORE_CASCADES, CASCADES, AFTER_CASCADES, AT_END, NEVER };
+
+static enum phase phase_of(const struct kl_reference *r) {
+    switch (r->key->rules.on_delete) {
+    case KL_KEY_CASCADE:
+        return CASCADES;
+    case KL_KEY_RESTRICT:
+        return AFTER_CASCADES;
+    case KL_KEY_NO_ACTION:
+        return AT_END;
+    default:
+        return protects(r) ? BEFORE_CASCADES : NEVER;
+    }
+}
+
+/* Adds the rows to which a key cascades, or returns its violation if a row that remains so far references a parent. */
+static enum kl_rc simulate_key(struct simulation *s, const struct kl_reference *r, struct kl_slice condition) {
+    struct splitting *x = s->search;
+    if (x->depth > LEVELS_MAX || ++x->n_queries > QUERIES_MAX) {
+        return KL_E_TOO_LARGE;
+    }
+    AUTO_FOUND found = {0};
+    KL_TRY(find_children(x, r, &(struct kl_exec_part){condition, s->root->params, s->root->n_params}, "", &found));
+    keep_unvisited(x, r->child, &found.seqs);
+    if (found.seqs.n == 0) {
+        return KL_OK;
+    }
+    if (phase_of(r) != CASCADES) {
+        return kl__fail_has_children(r, NULL, x->err);
+    }
+
+    KL_GROW(s->all, s->cap, s->n + 1);
+    struct deletion *d = &s->all[s->n++];
+    *d = (struct deletion){.table = r->child};
+    print_children(r, condition, &d->condition);
+    KL_TRY_ALLOC(!d->condition.failed, x->err);
+    const struct kl__cascade_rule *rule = x->cascade->rule;
+    return is_restricted(x, r) ? rule->check(rule, r, found.seqs.all, found.seqs.n, x->err) : KL_OK;
+}
+
+/* Handles the keys of one phase that reference the deletions in [from, to). */
+static enum kl_rc simulate_phase(struct simulation *s, enum phase phase, size_t from, size_t to) {
+    struct splitting *x = s->search;
+    for (size_t i = from; i < to; i++) {
+        for (struct kl_referencing it = {0}; kl_cat_next_referencing(x->cat, s->all[i].table, &it);) {
+            struct kl_reference r;
+            KL_TRY(kl_cat_reference(x->cat, it.child, it.key, &r, x->err));
+            if (phase_of(&r) == phase && !is_suspended(x, it.key)) {
+                KL_TRY(simulate_key(s, &r, kl_buf_view(&s->all[i].condition)));
+            }
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc simulate_rounds(struct simulation *s) {
+    for (size_t from = 0, to; from < s->n; from = to, s->search->depth++) {
+        to = s->n;
+        for (enum phase phase = BEFORE_CASCADES; phase < AT_END; phase++) {
+            KL_TRY(simulate_phase(s, phase, from, to));
+        }
+    }
+    return simulate_phase(s, AT_END, 0, s->n);
+}
+
+/* Returns the error of a foreign key or the rule for a statement that deletes the matching rows of `t`, or
+ * KL_E_TOO_LARGE if the search exceeds its limits. */
+static enum kl_rc simulate(struct splitting *x, const struct kl_table *t, const struct kl_exec_part *where) {
+    struct simulation s = {.search = x, .root = where};
+    KL_GROW(s.all, s.cap, 1);
+    s.all[s.n++] = (struct deletion){.table = t};
+    kl_buf_slice(&s.all[0].condition, where->sql);
+    const enum kl_rc rc = s.all[0].condition.failed ? kl_fail_memory(x->err) : simulate_rounds(&s);
+
+    for (size_t i = 0; i < s.n; i++) {
+        kl_buf_deinit(&s.all[i].condition);
+    }
+    free(s.all);
+    forget_visited(x);
+    return rc;
+}
+
+/* Begins a search in the current catalog, and returns the result of check_unprotected. */
+static enum kl_rc begin_search(struct splitting *x, const struct kl_table **t, const struct kl_exec_part *where) {
+    const struct kl_table *current = kl_cat_table_by_id(x->cat, (*t)->id);
+    if (current == NULL || current->version != (*t)->version) {
+        return KL_E_STALE_PLAN;
+    }
+    *t = current;
+    const enum kl_rc rc = check_unprotected(x, current, where);
+    forget_visited(x);
+    return rc;
+}
+
+enum kl_rc kl__cascade_check(
+    struct kl__cascade *c, const struct kl_table *t, const struct kl_exec_part *where, struct kl_err *err) {
+    kl_auto_cat *cat = kl_catalog_acquire(c->engine->options.catalog);
+    enum kl_rc rc = begin_search(&(struct splitting){.cascade = c, .cat = cat, .err = err}, &t, where);
+    if (rc == KL_E_TOO_LARGE) {
+        rc = simulate(&(struct splitting){.cascade = c, .cat = cat, .err = err}, t, where);
+    }
+    return rc == KL_E_TOO_LARGE ? kl_fail(err, KL_E_CONSTRAINT, "the cascade is too large to check its foreign keys")
+                                : rc;
+}
+
 /* ---- batches ---- */
 
 static enum kl_rc run_actions(struct splitting *x, const struct kl_table *t, const struct kl_exec_part *where);
@@ -331,14 +456,8 @@ static enum kl_rc run_actions(struct splitting *x, const struct kl_table *t, con
 enum kl_rc kl__cascade_in_batches(
     struct kl__cascade *c, const struct kl_table *t, const struct kl_exec_part *where, struct kl_err *err) {
     kl_auto_cat *cat = kl_catalog_acquire(c->engine->options.catalog);
-    const struct kl_table *current = kl_cat_table_by_id(cat, t->id);
-    if (current == NULL || current->version != t->version) {
-        return KL_E_STALE_PLAN;
-    }
     struct splitting x = {.cascade = c, .cat = cat, .err = err};
-    const enum kl_rc rc = check_unprotected(&x, current, where);
-    forget_visited(&x);
-    KL_TRY(rc);
-    KL_TRY(run_actions(&x, current, where));
+    KL_TRY(begin_search(&x, &t, where));
+    KL_TRY(run_actions(&x, t, where));
     return x.n_written > 0 ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "the deletion cannot be divided into batches");
 }

@@ -152,6 +152,48 @@ test('an erasure deletes no part of a large cascade that ON_ERASE or the guard f
   assert.match(kept.find(({ table }) => table.endsWith('rooms'))!.reason, /would cascade to .*notes/);
 });
 
+test("a large account's erasure keeps the same rows of others as a small one's", { skip: isSanitized }, async (t) => {
+  const server = await Server.start({ config, wrapper });
+  t.after(() => server.stop());
+  const root = server.root();
+  const owner = 'UUID REFERENCES auth.users ON DELETE CASCADE';
+  const restricted = 'UUID REFERENCES auth.users ON DELETE RESTRICT';
+  await server.createUser(BOB);
+  await root.all(`CREATE TABLE posts (id INT PRIMARY KEY, author ${owner}, body TEXT);
+    CREATE TABLE rooms (id INT PRIMARY KEY, founder ${owner});
+    CREATE TABLE replies (id INT PRIMARY KEY, room INT REFERENCES rooms ON DELETE CASCADE, author ${owner});
+    CREATE TABLE orders (id INT PRIMARY KEY, buyer ${owner}, payer ${restricted});
+    CREATE TABLE items (id INT PRIMARY KEY REFERENCES orders ON DELETE CASCADE, packer ${restricted},
+      checker UUID REFERENCES auth.users)`);
+
+  // A statement checks RESTRICT after the cascades of the same depth, and NO ACTION after all of them.
+  const cases = [
+    { table: 'items', column: 'packer', isKept: true },
+    { table: 'items', column: 'checker', isKept: false },
+    { table: 'orders', column: 'payer', isKept: false },
+  ];
+  let id = 10;
+  for (const { table, column, isKept } of cases) {
+    for (const posts of [0, ROWS]) {
+      const user = `${ANN.slice(0, -2)}${++id}`;
+      await server.createUser(user);
+      await root.all(`INSERT INTO rooms VALUES (${id}, '${user}'); INSERT INTO replies VALUES (${id}, ${id}, '${BOB}');
+        INSERT INTO orders VALUES (${id}, '${user}'); INSERT INTO items VALUES (${id});
+        UPDATE ${table} SET ${column} = '${user}' WHERE id = ${id}`);
+      for (let at = 0; at < posts; at += 2000) {
+        await root.ok(`INSERT INTO posts SELECT g, '${user}', repeat('x', 200)
+          FROM generate_series(${at}, ${at + 1999}) g`);
+      }
+      if (posts > 0) await root.fail('DELETE FROM posts WHERE TRUE', undefined, /memory/);
+
+      await erase(root, user);
+      const counts = ['replies', 'orders'].map((name) => `(SELECT count(*)::INT FROM ${name} WHERE id = ${id})`);
+      const left = await root.rows(`SELECT ${counts}, count(*)::INT FROM posts`);
+      assert.deepEqual(left, [[Number(isKept), 0, 0]], `${column}, ${posts} posts`);
+    }
+  }
+});
+
 test('a restore skips the triggers of batches that write to other tables', { skip: isSanitized }, async (t) => {
   const server = await Server.start({ config, wrapper });
   t.after(() => server.stop());

@@ -19,6 +19,7 @@ struct kl__cascade_rule {
 struct kl__batched_erasure {
     struct kl__erasure_statement statement;
     struct kl__cascade_rule rule;
+    bool only_checks; /* requests kl__cascade_check instead of the batches */
 };
 
 #endif

@@ -10,7 +10,8 @@
  * repeat until nothing changes. The nullable columns of the remaining accounts and profiles are then cleared.
  *
  * If the cascade of a single row exceeds the memory of a transaction, it runs in batches. For the account, that happens
- * only after step 3 has not made it small enough.
+ * only after step 3 has not made it small enough. Step 3 can delete a row that blocks the account, so queries first
+ * determine whether the account's statement would have been rejected.
  *
  * After a restore, the other tables already reflect the erasure. No deletion then cascades to their unowned rows, and a
  * statement whose triggers would write to them runs without triggers.
@@ -179,7 +180,8 @@ static const struct batching *batching_of(const struct kl__cascade_rule *rule) {
     return KL_CONTAINER_OF(rule, const struct batching, request.rule);
 }
 
-/* Implements kl__cascade_rule.applies, by testing the relations that the table's schema allows. */
+/* Implements kl__cascade_rule.applies. Returns true if check_cascade can reject a row of the table, because ON_ERASE
+ * keeps its rows, because they can belong to other accounts, or because a restore does not cover the table. */
 static bool may_forbid(const struct kl__cascade_rule *rule, struct kl_table *t) {
     struct erasing *x = batching_of(rule)->erasing;
     const struct kl__links *links = kl__links_of(&x->ownership, t);
@@ -212,7 +214,8 @@ static bool is_cascaded(const struct cascaded *c, int64_t seq) {
     return low < c->n && c->seqs[low] == seq;
 }
 
-/* Checks a row if the cascade reaches it, or the version that it has replaced since the query. */
+/* Applies check_cascade to a row that the cascade's query has found. The row may have been updated since that query, so
+ * the _seq of its previous version counts too. */
 static enum kl_rc check_row(void *ctx, struct kl_table *t, const struct kl_row_view *row, struct kl_err *err) {
     const struct cascaded *c = ctx;
     struct kl__erasure_hooks *hooks = &c->batching->erasing->hooks;
@@ -233,12 +236,30 @@ static enum kl_rc check_rows(const struct kl__cascade_rule *rule, const struct k
     return kl__each_shared_row(&c.batching->erasing->ownership, r->child, check_row, &c, err);
 }
 
-/* Commits a DELETE of one row that was too large, after running its cascade in batches. */
-static enum kl_rc delete_in_batches(
+/* Handles a DELETE of one row that was too large. Commits it after running its cascade in batches, or returns
+ * KL_E_TOO_LARGE if step 3 comes first. An account gets the error that it would get if it were small. */
+static enum kl_rc delete_large_row(
     struct erasing *x, const struct kl__erasure_statement *s, int64_t seq, struct kl_err *err) {
     struct kl_engine *e = x->erasure->engine;
+    const bool is_account = kl_table_has_accounts(x->table);
     struct batching b = {.request = {*s, {may_forbid, check_rows}}, .erasing = x, .seq = seq};
     b.request.statement.cascades_from = x->table;
+    if (is_account && !x->is_guarded) {
+        struct kl_err rejection = {0};
+        b.request.only_checks = true;
+        const enum kl_rc rc = e->modules->account_rows->erase(e, &b.request.statement, &rejection);
+        b.request.only_checks = false;
+        if (rc == KL_E_CONSTRAINT) {
+            add_blocked(&x->hooks, seq, &rejection);
+        }
+        if (rc != KL_OK) {
+            *err = rejection;
+            return rc;
+        }
+    }
+    if (is_account && !x->splits_accounts) {
+        return KL_E_TOO_LARGE;
+    }
     KL_TRY(e->modules->account_rows->erase(e, &b.request.statement, err));
     return e->modules->account_rows->erase(e, s, err);
 }
@@ -342,9 +363,7 @@ static enum kl_rc commit_statement(
     struct erasing *x, const struct kl__erasure_statement *s, const int64_t *seqs, size_t n, struct kl_err *err) {
     struct kl_engine *e = x->erasure->engine;
     const enum kl_rc rc = e->modules->account_rows->erase(e, s, err);
-    const bool may_split =
-        n == 1 && x->assignments.len == 0 && (x->splits_accounts || !kl_table_has_accounts(x->table));
-    return rc == KL_E_TOO_LARGE && may_split ? delete_in_batches(x, s, seqs[0], err) : rc;
+    return rc == KL_E_TOO_LARGE && n == 1 && x->assignments.len == 0 ? delete_large_row(x, s, seqs[0], err) : rc;
 }
 
 /* Commits or previews one statement. The arguments are those of print_statement. */
