@@ -83,6 +83,8 @@ const struct kl__module kl__archive_module = {
             {"row retention", kl__retention_advance, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER, KL__BACKGROUND_THREAD},
             {"obsolete files", kl__garbage_tick, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_LEADER, KL__OWN_THREAD},
             {"replaced files", kl__garbage_sweep_due, KL__SWEEP_MS, HOUR_MS, KL__ON_LEADER, KL__OWN_THREAD},
+            {"missed sweeps", kl__garbage_catch_up, KL__STARTED_MS, KL__GARBAGE_CATCH_UP_MS, KL__ON_LEADER,
+                KL__OWN_THREAD},
             {"cached files", kl__garbage_prune_cache, KL__SWEEP_MS, 24 * HOUR_MS, KL__ON_ALL_NODES, KL__OWN_THREAD},
             {"storage tokens", kl__tokens_tick, STORAGES_MS, STORAGES_MS, KL__ON_LEADER, KL__OWN_THREAD},
             {"storage markers", kl__storages_mark, STORAGES_MS, STORAGES_MS, KL__ON_LEADER, KL__OWN_THREAD},

@@ -50,6 +50,10 @@ void kl__garbage_tick(struct kl_engine *e);
 /* Also removes the files whose grace period has ended, retries old versions, and updates the report of overdue files.
  * Called by a timer. */
 void kl__garbage_sweep_due(struct kl_engine *e);
+/* Requests kl__garbage_sweep_due during the first hour of a leadership if a file's grace period has ended, because the
+ * previous process or leader may have missed that sweep. Called by a timer every KL__GARBAGE_CATCH_UP_MS. */
+void kl__garbage_catch_up(struct kl_engine *e);
+#define KL__GARBAGE_CATCH_UP_MS 2000
 /* Removes the cached copies of files whose deletion this node has missed, because it was stopped or is in another Raft
  * group. Called by a timer. */
 void kl__garbage_prune_cache(struct kl_engine *e);

@@ -33,6 +33,10 @@ struct kl__garbage_state {
     int64_t started_us;
     bool is_local_shared; /* see kl__storage_is_shared */
     bool has_pruned;      /* the file cache was pruned since the start; used only by that timer */
+    /* The leadership that kl__garbage_catch_up has last seen, and its monotonic times; used only by that timer. */
+    struct {
+        int64_t first_id, begun_ms, next_ms;
+    } catch_up;
     pthread_mutex_t lock;
     struct kl_map backlogs; /* storage id -> owned struct kl__garbage_backlog; protected by lock */
 };

@@ -38,7 +38,8 @@
 #define LIST_BYTES ((size_t)64 << 20)
 /* Maximum number of files of one storage in a pass, so that a failing storage cannot fill the list. */
 #define LIST_FILES 5000
-#define FAILURES_MAX 10 /* consecutive failures after which the background sweep skips a storage */
+#define FAILURES_MAX 10           /* consecutive failures after which the background sweep skips a storage */
+#define CATCH_UP_MS (3600 * 1000) /* the interval of the regular background sweep */
 #define DAY_S 86400
 #define UNLISTED_S (30 * DAY_S) /* how long the sweep retries a file whose versions it may not list */
 
@@ -616,6 +617,37 @@ void kl__garbage_sweep_due(struct kl_engine *e) {
     }
     kl__garbage_set_backlogs(kl__garbage_state_of(e), backlogs);
     free_storages(&s);
+}
+
+/* Returns true if a file remains whose grace period has ended. The regular sweep reports the errors of the store. */
+static bool has_due_file(struct kl_engine *e) {
+    kl_auto_iter *it = kl_record_iter(e->options.store, KL_META_GARBAGE, NULL);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl__garbage g;
+        if (kl__garbage_decode(kl_iter_key(it), kl_iter_value(it), &g) && !g.is_deleted && g.due_s != 0 &&
+            has_passed(g.due_s)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* One early sweep is not enough, because it skips files while other nodes and groups are still starting. The interval
+ * between the checks doubles, so that a failing storage gets only about ten further attempts. */
+void kl__garbage_catch_up(struct kl_engine *e) {
+    auto c = &kl__garbage_state_of(e)->catch_up;
+    const int64_t now_ms = kl_clock_mono_ms(), first_id = e->first_id;
+    if (c->begun_ms == 0 || c->first_id != first_id) {
+        c->first_id = first_id;
+        c->begun_ms = c->next_ms = now_ms;
+    }
+    if (now_ms < c->next_ms || now_ms - c->begun_ms > CATCH_UP_MS) {
+        return;
+    }
+    c->next_ms = now_ms + (now_ms - c->begun_ms);
+    if (has_due_file(e)) {
+        kl__timer_run_now(e, kl__garbage_sweep_due);
+    }
 }
 
 void kl__garbage_prune_cache(struct kl_engine *e) {

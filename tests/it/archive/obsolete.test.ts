@@ -162,6 +162,24 @@ test("an erasure does not end the grace period of another user's files", async (
   assert.deepEqual(await problemSubjects(server, 'files_overdue'), []);
 });
 
+test('a restart removes the files whose grace period ended while the server was down', async () => {
+  const [clock, dir] = [adjustableClock(), makeStorageDir()];
+  await using server = await Server.start({ env: clock.env });
+  await server.root().all(`${inDirectory(dir)}; ${NOTES}`);
+  await addNote(server, 1);
+  await server.root().ok('DELETE FROM notes WHERE id = 1');
+  await pass(clock, [server], 3, 1);
+  await pass(clock, [server], 1, 21);
+  assert.equal(uploadsIn(dir), 1);
+
+  // A stop of over two hours would make the sweep wait for a possible copy of the data directory.
+  await server.kill();
+  await pass(clock, [server], 1, 1.9);
+  await server.start();
+  await clock.advance({ seconds: 1 }, server);
+  await eventually(() => assert.equal(uploadsIn(dir), 0));
+});
+
 test('crashes, a second storage and another database in the same directory cause no dispute', async (t) => {
   const [clock, dir] = [adjustableClock(), makeStorageDir()];
   const servers = await Promise.all([Server.start({ env: clock.env }), Server.start({ env: clock.env })]);
