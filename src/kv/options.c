@@ -12,6 +12,7 @@
 #include "kv/file_ids.h"
 #include "kv/internal.h"
 #include "kv/paced_compaction.h"
+#include "kv/sparse_compaction.h"
 #include "os/os.h"
 
 /* Nice levels of compactions relative to flushes, which can block writers. Compactions then have the priority of jobs,
@@ -81,7 +82,7 @@ rocksdb_options_t *kl_kv__family_options(enum kl_cf cf, rocksdb_cache_t *cache, 
     /* A Bloom filter on the memtable avoids searching it for rows that have already been flushed. */
     rocksdb_options_set_memtable_prefix_bloom_size_ratio(o, f->bloom);
     rocksdb_options_set_memtable_whole_key_filtering(o, 1);
-    rocksdb_options_set_target_file_size_base(o, 32 << 20);
+    rocksdb_options_set_target_file_size_base(o, KL_KV__FILE_BYTES);
     /* Rows of all users arrive interleaved, so each level 0 compaction rewrites much of the next level. Fewer, larger
      * compactions are cheaper: with 16 files instead of 8, the server does 20% less work for the same INSERTs. */
     rocksdb_options_set_level0_file_num_compaction_trigger(o, KL_KV__LEVEL0_TRIGGER);
@@ -89,7 +90,7 @@ rocksdb_options_t *kl_kv__family_options(enum kl_cf cf, rocksdb_cache_t *cache, 
      * unnecessary. It tripled the p99 latency of INSERT. */
     rocksdb_options_set_level0_slowdown_writes_trigger(o, 64);
     rocksdb_options_set_level0_stop_writes_trigger(o, 96);
-    rocksdb_options_set_max_bytes_for_level_base(o, 256 << 20);
+    rocksdb_options_set_max_bytes_for_level_base(o, KL_KV__BASE_LEVEL_BYTES);
     rocksdb_options_set_level_compaction_dynamic_level_bytes(o, 1);
     rocksdb_options_set_compression(o, rocksdb_lz4_compression);
     rocksdb_options_set_bottommost_compression(o, f->bottom_compression);

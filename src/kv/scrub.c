@@ -6,7 +6,7 @@
  * all three steps, and then waits for the old files, which are deleted once they have no readers.
  *
  * A range compaction skips files that span the range but contain no key in it. Those files remain, and the scrub does
- * not wait for them.
+ * not wait for them. Neither does it rewrite the files that are known to have no deleted data (sparse_compaction.c).
  *
  * A forced compaction writes the last level twice: when the upper levels are merged into it, and then by itself. The
  * second time is needed only for files that an automatic compaction has put there meanwhile. If that compaction began
@@ -19,6 +19,7 @@
 #include "kv/scrub.h"
 #include "kv/compact.h"
 #include "kv/key.h"
+#include "kv/sparse_compaction.h"
 #include "os/os.h"
 
 #include <dirent.h>
@@ -26,7 +27,6 @@
 #include <stdlib.h>
 #include <time.h>
 
-#define LAST_LEVEL 6
 #define COUNTS_PER_REWRITE 100 /* reading the deletion counts of this many files costs less than rewriting one */
 #define POLL_MS 20
 #define RETRY_MS 1000    /* interval between attempts to make RocksDB delete the old files */
@@ -134,25 +134,17 @@ static bool may_have_deletions(const struct kl_kv *s, enum kl_cf cf, const struc
     const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
     for (int i = 0; i < rocksdb_livefiles_count(live); i++) {
         const int level = rocksdb_livefiles_level(live, i);
-        n_last += level == LAST_LEVEL && is_in_family(live, i, cf);
+        n_last += level == KL_KV__LAST_LEVEL && is_in_family(live, i, cf);
         if (level > 0 && is_affected(live, i, cf, ranges)) {
-            ++*(level == LAST_LEVEL ? &n_affected_last : &n_affected_middle);
+            ++*(level == KL_KV__LAST_LEVEL ? &n_affected_last : &n_affected_middle);
         }
     }
     rocksdb_livefiles_destroy(live);
     if (n_affected_middle + n_affected_last == 0) {
         return false;
     }
-    if (n_affected_middle > 0 || n_last > COUNTS_PER_REWRITE * n_affected_last) {
-        return true;
-    }
-
-    kl_autofree char *name = kl_xprintf("rocksdb.aggregated-table-properties-at-level%d", LAST_LEVEL);
-    char *properties = rocksdb_property_value_cf(s->db, s->cf[cf], name);
-    const bool has_none = properties != NULL && strstr(properties, "# deletions=0;") != NULL &&
-                          strstr(properties, "# range deletions=0;") != NULL;
-    rocksdb_free(properties);
-    return !has_none;
+    return n_affected_middle > 0 || n_last > COUNTS_PER_REWRITE * n_affected_last ||
+           kl_kv__last_level_has_deletions(s, cf);
 }
 
 /* Returns the last of the consecutive ranges from `first` on that are linked by common files. Compacting them
@@ -226,8 +218,7 @@ void kl_kv_recall_untrusted(struct kl_kv *s) { s->untrusted_recalls++; }
 
 uint64_t kl_kv_untrusted_recalls(struct kl_kv *s) { return s->untrusted_recalls; }
 
-static enum kl_rc wait_for_snapshots(struct kl_kv *s, const _Atomic bool *stop, struct kl_err *err) {
-    uint64_t position = kl_kv_last_position(s);
+static enum kl_rc wait_for_snapshots(struct kl_kv *s, uint64_t position, const _Atomic bool *stop, struct kl_err *err) {
     for (int64_t ms = 0; kl_kv_oldest_snapshot(s) < position; ms += POLL_MS) {
         if (ms >= s->snapshot_max_age_ms + TIMEOUT_MS) {
             return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for readers of the deleted data");
@@ -331,44 +322,73 @@ static enum kl_rc compact_ranges(struct kl_kv *s, enum kl_cf cf, const struct ra
     return KL_OK;
 }
 
-/* Compacts the ranges in all column families. Call it after the older snapshots have ended. */
-static enum kl_rc compact_families(
-    struct kl_kv *s, const struct ranges *ranges, const _Atomic bool *stop, struct kl_err *err) {
-    bool is_once = false; /* no running compaction can have begun under one of those snapshots */
-    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
-        uint64_t running;
-        is_once |= rocksdb_property_int(s->db, "rocksdb.num-running-compactions", &running) == 0 && running == 0;
-        KL_TRY(compact_ranges(s, cf, ranges, is_once, stop, err));
-        if (is_once && may_have_deletions(s, cf, ranges)) {
-            KL_TRY(compact_ranges(s, cf, ranges, false, stop, err));
-        }
-    }
-    return KL_OK;
+struct scrubbing {
+    struct kl_kv *store;
+    const struct ranges *ranges;
+    const _Atomic bool *stop;
+    uint64_t position; /* the deletions up to this position are flushed, and no snapshot is older */
+    struct files old;
+    bool is_once; /* no running compaction can have begun under an older snapshot */
+};
+
+static void keep_file(void *ctx, const char *name) {
+    struct scrubbing *x = ctx;
+    drop_file(&x->old, x->store, name);
 }
+
+/* Compacts the ranges in one column family. */
+static enum kl_rc compact_family(struct scrubbing *x, enum kl_cf cf, struct kl_err *err) {
+    struct kl_kv *s = x->store;
+    const struct ranges *ranges = x->ranges;
+    uint64_t running;
+    x->is_once |= rocksdb_property_int(s->db, "rocksdb.num-running-compactions", &running) == 0 && running == 0;
+    KL_TRY(pause_ms(0, x->stop, err));
+
+    __attribute__((cleanup(kl_kv__sparse_end))) struct kl_kv__sparse sparse =
+        kl_kv__sparse_begin(s, cf, !ranges->is_whole_store);
+    const bool is_entire = is_scrubbed_entirely(cf, ranges);
+    if (sparse.is_settled && is_entire && kl_kv__sparse_compact_changes(&sparse, x->position, keep_file, x)) {
+        return KL_OK;
+    }
+
+    KL_TRY(compact_ranges(s, cf, ranges, x->is_once, x->stop, err));
+    for (size_t i = 0; sparse.is_tuned && !is_entire && i < ranges->n; i++) {
+        KL_TRY(pause_ms(0, x->stop, err));
+        kl_kv__sparse_sink_range(&sparse, ranges->all[i].from, kl_key_view(&ranges->all[i].to));
+    }
+    return x->is_once && may_have_deletions(s, cf, ranges) ? compact_ranges(s, cf, ranges, false, x->stop, err) : KL_OK;
+}
+
+static void scrubbing_deinit(struct scrubbing *x) { files_deinit(&x->old); }
 
 /* Rewrites all files that may contain deleted data from the ranges or from the meta and log column families, and waits
  * until the old files are deleted. */
 static enum kl_rc scrub(struct kl_kv *s, const struct ranges *ranges, const _Atomic bool *stop, struct kl_err *err) {
     KL_ASSERT_MAY_BLOCK();
-    __attribute__((cleanup(files_deinit))) struct files old = {0};
+    __attribute__((cleanup(scrubbing_deinit))) struct scrubbing x = {
+        .store = s, .ranges = ranges, .stop = stop, .position = kl_kv_last_position(s)};
     KL_TRY(kl_kv_check_commit(s, KL_KV__MANIFEST_BYTES, err));
-    KL_TRY(wait_for_snapshots(s, stop, err));
+    KL_TRY(wait_for_snapshots(s, x.position, stop, err));
     KL_TRY(kl_kv__flush_all(s, err));
     for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
-        add_tables(&old, s, cf, ranges);
+        add_tables(&x.old, s, cf, ranges);
     }
     uint64_t failures = kl_kv__background_errors(s);
-    KL_TRY(compact_families(s, ranges, stop, err));
+    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
+        if (ranges->n > 0 || is_scrubbed_entirely(cf, ranges)) {
+            KL_TRY(compact_family(&x, cf, err));
+        }
+    }
     if (s->cancels_compactions) {
         return kl_fail(err, KL_E_CANCELLED, "stopped");
     }
     if (kl_kv__background_errors(s) != failures) {
         return kl_fail(err, KL_E_IO, "cannot rewrite the files of the store that contain deleted data");
     }
-    drop_spanning_tables(&old, s, ranges);
-    add_logs(&old, s);
+    drop_spanning_tables(&x.old, s, ranges);
+    add_logs(&x.old, s);
     KL_TRY(renew_manifest(s, err));
-    KL_TRY(wait_for_files(s, &old, stop, err));
+    KL_TRY(wait_for_files(s, &x.old, stop, err));
     KL_TRY(wait_for_obsolete_tables(s, stop, err));
     return kl_kv__scrub_log(s, stop, err); /* the old log files are now archived */
 }

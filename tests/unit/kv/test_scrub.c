@@ -224,6 +224,112 @@ static void rewrites_each_file_once(void **state) {
     assert_in_range(large - small, 1 << 19, 3 << 19);
 }
 
+/* ---- column families that are large enough for sparse_compaction.c ---- */
+
+#define LARGE_KEYS 3000
+#define LARGE_VALUE_BYTES 4096
+
+/* Puts an incompressible value. The keys of the even numbers precede the prefix "u", and the others follow it. */
+static void put_numbered(struct kl_batch *b, enum kl_cf cf, unsigned number, size_t len) {
+    static char value[LARGE_VALUE_BYTES];
+    char key[16];
+    for (size_t i = 0; i < len; i++) {
+        value[i] = (char)below(256);
+    }
+    snprintf(key, sizeof(key), "%c%04u", number % 2 ? 'v' : 'a', number);
+    kl_batch_put(b, cf, kl_slice_str(key), kl_slice(value, len));
+}
+
+/* Writes every step-th key of a column family. */
+static void write_numbered(enum kl_cf cf, unsigned step, size_t len) {
+    kl_auto_batch *b = kl_batch_new(store);
+    for (unsigned i = 0; i < LARGE_KEYS; i += step) {
+        put_numbered(b, cf, i, len);
+    }
+    assert_ok(kl_kv_commit(store, &b, 1, true, NULL));
+}
+
+static void fill_last_level(void) {
+    write_numbered(KL_CF_ROW, 1, LARGE_VALUE_BYTES);
+    write_numbered(KL_CF_META, 1, LARGE_VALUE_BYTES);
+    assert_ok(kl_kv_scrub_all(store, NULL, NULL));
+}
+
+/* Scrubs the prefix "u", checks that the secret is gone and the other keys are not, and returns the written bytes. */
+static size_t scrub_large(void) {
+    assert_true(files_with_secret() > 0);
+    const size_t before = bytes_written();
+    assert_ok(kl_kv_scrub(store, &KL_S("u"), 1, NULL, NULL));
+    const size_t written = bytes_written() - before;
+    assert_int_equal(files_with_secret(), 0);
+
+    for (enum kl_cf cf = KL_CF_META; cf <= KL_CF_ROW; cf++) {
+        size_t n = 0;
+        kl_auto_iter *it = kl_iter_new(store, &(struct kl_iter_options){.cf = cf});
+        for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+            n++;
+        }
+        assert_int_equal(n, LARGE_KEYS);
+    }
+    return written;
+}
+
+static void put_secret_values(void) {
+    commit(KL_CF_ROW, KL_S("u1"), kl_slice(secret, sizeof(secret)), false);
+    commit(KL_CF_META, KL_S("v1501"), kl_slice(secret, sizeof(secret)), false);
+}
+
+static void remove_secret_values(void) {
+    remove_secrets();
+    commit(KL_CF_META, KL_S("v1501"), KL_S("replaced"), false);
+}
+
+/* Checks that a scrub skips most of a store of 24 MB, although other rows have changed throughout it, and the changed
+ * records are far apart. */
+static void rewrites_only_touched_files(void **state) {
+    fill_last_level();
+    const size_t before = bytes_written();
+    assert_ok(kl_kv_scrub(store, &KL_S("u"), 1, NULL, NULL));
+    const size_t fixed = bytes_written() - before; /* for the MANIFEST */
+    for (int round = 0; round < 2; round++) {
+        put_secret_values();
+        assert_ok(kl_kv_scrub(store, &KL_S("u"), 1, NULL, NULL));
+        remove_secret_values();
+        write_numbered(KL_CF_ROW, 31, 10);
+        write_numbered(KL_CF_META, LARGE_KEYS - 1, 10);
+        assert_in_range(scrub_large(), 0, fixed + (6 << 20));
+    }
+}
+
+/* Checks the files that have reached the last level with a replaced value, and that no later change touches. */
+static void large_last_level_with_deleted_values(void **state) {
+    fill_last_level();
+    put_secret_values();
+    struct kl_snapshot *snap = kl_snapshot_take(store);
+    remove_secret_values();
+    kl_kv__compact(store, store->cf[KL_CF_ROW], KL_SLICE_NONE, KL_SLICE_NONE, false);
+    kl_kv__compact(store, store->cf[KL_CF_META], KL_SLICE_NONE, KL_SLICE_NONE, false);
+    kl_snapshot_release(store, snap);
+    scrub_large();
+}
+
+/* Checks deleted keys that have never been in the last level, while other keys change throughout the store. */
+static void deletions_above_the_last_level(void **state) {
+    char key[SECRET_BYTES + 1] = "u";
+    memcpy(key + 1, secret, sizeof(secret));
+    fill_last_level();
+    for (unsigned step = 7; step < LARGE_KEYS; step *= 13) {
+        for (int deletes = 0; deletes <= 1; deletes++) {
+            commit(KL_CF_ROW, kl_slice(key, sizeof(key)), KL_S("x"), deletes);
+            commit(KL_CF_META, kl_slice(key, sizeof(key)), KL_S("x"), deletes);
+            write_numbered(KL_CF_ROW, step, 100);
+            write_numbered(KL_CF_META, step, 100);
+            assert_ok(kl_kv__flush_all(store, NULL));
+        }
+        scrub_large();
+    }
+}
+
 static int count_nonempty_memtables(void) {
     int n = 0;
     for (int i = 0; i <= KL_CF_COUNT; i++) {
@@ -252,6 +358,9 @@ int main(void) {
         cmocka_unit_test_setup_teardown(many_ranges, setup, teardown),
         cmocka_unit_test_setup_teardown(last_level_with_deleted_values, setup, teardown),
         cmocka_unit_test_setup_teardown(rewrites_each_file_once, setup, teardown),
+        cmocka_unit_test_setup_teardown(rewrites_only_touched_files, setup, teardown),
+        cmocka_unit_test_setup_teardown(large_last_level_with_deleted_values, setup, teardown),
+        cmocka_unit_test_setup_teardown(deletions_above_the_last_level, setup, teardown),
         cmocka_unit_test_setup_teardown(flushes_select_all_families, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_readers, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_files_of_earlier_compactions, setup, teardown),

@@ -579,6 +579,16 @@ static enum kl_rc call_owner(struct kl__erase *x, struct kl__job *job, enum owne
     return kl__task_run(x->engine, &q, err);
 }
 
+/* Deletes the stored responses of a scope, if it has any. A needless range deletion would make the scrub rewrite all
+ * files between this scope and the user's own. */
+static enum kl_rc remove_responses(struct kl_engine *e, const struct kl_scope *scope, struct kl_err *err) {
+    struct kl_key prefix;
+    kl_key_partition(&prefix, scope, KL_IDEMPOTENCY_ID);
+    const struct kl_iter_options options = {.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix)};
+    const enum kl_rc rc = kl_kv_has(e->options.store, &options, err);
+    return rc == KL_OK ? kl__remove_partition(e, KL_CF_DEAD, scope, KL_IDEMPOTENCY_ID, err) : kl_ignore_missing(rc);
+}
+
 enum kl_rc kl__erase_own_data(struct kl__erase *x, struct kl__job *job, struct kl_err *err) {
     KL_TRY(stop_writes(x, KL_SHARD_SHARED, err));
     if (x->record.state == KL__ERASURE_REQUESTED) {
@@ -589,7 +599,7 @@ enum kl_rc kl__erase_own_data(struct kl__erase *x, struct kl__job *job, struct k
 
     /* These scopes have the stored responses of the user's writes to SHARED tables. */
     const struct kl_scope in_shared_shard = {KL_SHARD_SHARED, KL_SCOPE_USER, x->scope.user};
-    KL_TRY(kl__remove_partition(x->engine, KL_CF_DEAD, &in_shared_shard, KL_IDEMPOTENCY_ID, err));
+    KL_TRY(remove_responses(x->engine, &in_shared_shard, err));
     if (kl__is_sharded(x->engine)) {
         KL_TRY(kl__remove_scope(x->engine, &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, x->scope.user}, err));
     }

@@ -93,7 +93,8 @@ static enum kl_rc commit_keys(struct sweep *x, struct kl_err *err) {
 
 /* Erases the affected responses of all scopes, and skips the other kinds of records. */
 static enum kl_rc sweep_records(struct sweep *x, const struct kl_deadline *until, struct kl_err *err) {
-    kl_auto_iter *it = kl_iter_new(x->engine->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD});
+    const struct kl_iter_options options = {.cf = KL_CF_DEAD, .reads_once = true};
+    kl_auto_iter *it = kl_iter_new(x->engine->options.store, &options);
     for (kl_iter_seek_first(it); kl_iter_valid(it);) {
         struct kl_scope scope;
         struct kl_slice name;
