@@ -25,7 +25,7 @@ struct kl__cascade {
 enum kl_rc kl__cascade_in_batches(
     struct kl__cascade *c, const struct kl_table *t, const struct kl_exec_part *where, struct kl_err *err);
 /* Returns the error with which a foreign key or the rule would reject a single DELETE of those rows, if its memory had
- * no limit. Returns KL_E_CONSTRAINT if the cascade is too large to decide that. Writes nothing, and fires no trigger. */
+ * no limit. Returns KL_E_CONSTRAINT if the cascade is too large to decide that. Fires no trigger. */
 enum kl_rc kl__cascade_check(
     struct kl__cascade *c, const struct kl_table *t, const struct kl_exec_part *where, struct kl_err *err);
 

@@ -50,6 +50,7 @@ static int compare_tables(const void *a, const void *b) {
     return kl_slice_cmp(((const struct table *)a)->first, ((const struct table *)b)->first);
 }
 
+/* Returns the live files without their positions. The caller frees them with tables_deinit. */
 static struct tables list_tables(const struct kl_kv__sparse *x) {
     struct tables t = {.live = rocksdb_livefiles(x->store->db)};
     for (int i = 0; i < rocksdb_livefiles_count(t.live); i++) {
