@@ -445,5 +445,8 @@ void kl__quota_erase_shared(struct kl__writer *w, struct kl_slice user) {
     struct kl_key key;
     kl__ledger_init(&shared, w->engine, w->cat, user, true);
     struct kl_batch *batch = kl__shard(w->engine, kl__ledger_key(&shared, &key))->batch;
-    kl_batch_del(batch, KL_CF_DEAD, kl_key_view(&key));
+    /* A needless deletion would make the scrub rewrite all files between this key and the user's scope. */
+    if (kl_batch_get(batch, KL_CF_DEAD, kl_key_view(&key), &w->value, &(struct kl_err){0}) != KL_E_NOT_FOUND) {
+        kl_batch_del(batch, KL_CF_DEAD, kl_key_view(&key));
+    }
 }
