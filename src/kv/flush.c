@@ -7,7 +7,7 @@
 
 #define FORCE_BOTTOMMOST 2     /* RocksDB's kForce, which also rewrites the last level */
 #define FORCE_OLD_BOTTOMMOST 3 /* kForceOptimized */
-#define SKIP_BOTTOMMOST 0      /* kSkip; the default would rewrite that level because of paced_compaction.c */
+#define SKIP_BOTTOMMOST 0      /* kSkip; the default would rewrite that level because of compaction/paced.c */
 #define FLUSH_POLL_MS 2
 #define FLUSH_TIMEOUT_MS 60000
 

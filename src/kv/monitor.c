@@ -1,6 +1,6 @@
 /* The store's thread for periodic work. See monitor.h. */
 #include "kv/monitor.h"
-#include "kv/paced_compaction.h"
+#include "kv/compaction/paced.h"
 #include "kv/sync.h"
 
 #include <stdlib.h>

@@ -9,10 +9,10 @@
  * The column families share one block cache and one write buffer budget. Memory is allocated on demand.
  *
  * The functions can be called from any thread. */
+#include "kv/compaction/paced.h"
+#include "kv/compaction/sparse.h"
 #include "kv/file_ids.h"
 #include "kv/internal.h"
-#include "kv/paced_compaction.h"
-#include "kv/sparse_compaction.h"
 #include "os/os.h"
 
 /* Nice levels of compactions relative to flushes, which can block writers. Compactions then have the priority of jobs,

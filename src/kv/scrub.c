@@ -6,7 +6,7 @@
  * all three steps, and then waits for the old files, which are deleted once they have no readers.
  *
  * A range compaction skips files that span the range but contain no key in it. Those files remain, and the scrub does
- * not wait for them. Neither does it rewrite the files that are known to have no deleted data (sparse_compaction.c).
+ * not wait for them. Neither does it rewrite the files that are known to have no deleted data (compaction/sparse.c).
  *
  * A forced compaction writes the last level twice: when the upper levels are merged into it, and then by itself. The
  * second time is needed only for files that an automatic compaction has put there meanwhile. If that compaction began
@@ -18,8 +18,8 @@
  * last key. The key is written to the "default" column family, which holds no user data. */
 #include "kv/scrub.h"
 #include "kv/compact.h"
+#include "kv/compaction/sparse.h"
 #include "kv/key.h"
-#include "kv/sparse_compaction.h"
 #include "os/os.h"
 
 #include <dirent.h>

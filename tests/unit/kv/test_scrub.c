@@ -224,7 +224,7 @@ static void rewrites_each_file_once(void **state) {
     assert_in_range(large - small, 1 << 19, 3 << 19);
 }
 
-/* ---- column families that are large enough for sparse_compaction.c ---- */
+/* ---- column families that are large enough for compaction/sparse.c ---- */
 
 #define LARGE_KEYS 3000
 #define LARGE_VALUE_BYTES 4096

@@ -10,7 +10,7 @@
  *
  * All steps are ordinary compactions, and a final check reads their result from the files' metadata. The options affect
  * only the cost, so a failure to set them is ignored. */
-#include "kv/sparse_compaction.h"
+#include "kv/compaction/sparse.h"
 #include "kv/compact.h"
 
 #include <inttypes.h>

@@ -1,7 +1,7 @@
 /* A compaction filter that keeps every key does the pacing. Unlike a file system, its factory can distinguish a manual
  * compaction from an automatic one. RocksDB creates, calls and destroys the filter on the compaction's thread, without
  * holding its mutex, and uses none for the flush of a memtable. */
-#include "kv/paced_compaction.h"
+#include "kv/compaction/paced.h"
 #include "os/pacing.h"
 
 #define SUSPEND_MS 3000 /* outlasts the interval of the polls */

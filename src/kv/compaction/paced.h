@@ -1,6 +1,6 @@
 /* Paces manual compactions, such as those of an erasure, like jobs (os/pacing.h). Internal to kv/. */
-#ifndef KL_KV_PACED_COMPACTION_H
-#define KL_KV_PACED_COMPACTION_H
+#ifndef KL_KV_COMPACTION_PACED_H
+#define KL_KV_COMPACTION_PACED_H
 
 #include "kv/internal.h"
 

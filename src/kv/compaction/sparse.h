@@ -1,6 +1,6 @@
 /* Lets a scrub rewrite only the table files that recent changes touch. The functions block. */
-#ifndef KL_KV_SPARSE_COMPACTION_H
-#define KL_KV_SPARSE_COMPACTION_H
+#ifndef KL_KV_COMPACTION_SPARSE_H
+#define KL_KV_COMPACTION_SPARSE_H
 
 #include "kv/internal.h"
 
