@@ -134,7 +134,9 @@ describe('files with fault injection', { concurrency: 2 }, () => {
   });
 });
 
-test("an upload that reaches the storage late in its user's erasure leaves no file", async () => {
+test("an upload that reaches the storage late in its user's erasure leaves no file", {
+  singleGroup: 'server internals',
+}, async () => {
   await using server = await Server.start({ env: replaceableFaults });
   await setUp(server.root());
   const ann = await server.createUser('ann');
