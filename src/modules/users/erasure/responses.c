@@ -1,7 +1,7 @@
 /* Runs on a job's thread. */
 #include "modules/users/erasure/responses.h"
-#include "kv/advance.h"
 #include "kv/key.h"
+#include "kv/partitions.h"
 #include "modules/users/erasure/notes.h"
 #include "modules/users/erasure/readers.h"
 #include "modules/users/ownership.h"
@@ -95,32 +95,29 @@ static enum kl_rc commit_keys(struct sweep *x, struct kl_err *err) {
 static enum kl_rc sweep_records(struct sweep *x, const struct kl_deadline *until, struct kl_err *err) {
     const struct kl_iter_options options = {.cf = KL_CF_DEAD, .reads_once = true};
     kl_auto_iter *it = kl_iter_new(x->engine->options.store, &options);
-    for (kl_iter_seek_first(it); kl_iter_valid(it);) {
-        struct kl_scope scope;
-        struct kl_slice name;
-        uint32_t id;
+    struct kl_partitions responses = {.it = it, .ids = &(uint32_t){KL_IDEMPOTENCY_ID}, .n_ids = 1};
+    kl_iter_seek_first(it);
+    for (enum kl_rc rc; (rc = kl_partitions_step(&responses, err)) != KL_E_END;) {
+        KL_TRY(kl_ignore_missing(rc));
         kl_pace_row();
         KL_TRY(kl_deadline_check(until, err));
-        if (kl_key_parse(kl_iter_key(it), &scope, &id, &name) != KL_OK || id == UINT32_MAX) {
-            return kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");
+        if (rc != KL_OK) {
+            continue;
         }
-        if (id != KL_IDEMPOTENCY_ID || !kl__owns_shard(x->engine, scope.shard)) {
-            struct kl_key next;
-            kl_key_partition(&next, &scope, id < KL_IDEMPOTENCY_ID ? KL_IDEMPOTENCY_ID : UINT32_MAX);
-            kl_iter_advance(it, kl_key_view(&next));
+        if (!kl__owns_shard(x->engine, responses.scope.shard)) {
+            kl_partitions_leave(&responses);
             continue;
         }
 
-        if (scope.shard != x->shard || x->keys.len >= KEY_BYTES_PER_COMMIT) {
+        if (responses.scope.shard != x->shard || x->keys.len >= KEY_BYTES_PER_COMMIT) {
             KL_TRY(commit_keys(x, err));
-            x->shard = scope.shard;
+            x->shard = responses.scope.shard;
         }
         if (is_affected(x, kl_iter_value(it))) {
             kl_buf_lstr(&x->keys, kl_iter_key(it));
         }
         kl_iter_next(it);
     }
-    KL_TRY(kl_iter_status(it, err));
     return commit_keys(x, err);
 }
 
