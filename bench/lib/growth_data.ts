@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { hash, randomBytes } from 'node:crypto';
 import { Client, postText } from '../../tests/it/lib/http.js';
+import { eventually } from '../../tests/it/lib/random.js';
 import type { Server } from '../../tests/it/lib/server.js';
 
 const BATCH_USERS = 250;
@@ -47,8 +48,11 @@ async function addGuest(server: Server): Promise<void> {
     user.id,
   );
   const sql = TABLES.map((t) => `INSERT INTO app.${t.name} (${t.columns}) VALUES ${rowsOf(t)} RETURNING id`).join(';');
-  const response = await guest.post('/v1/api/sql', { sql }, { 'idempotency-key': 'first' });
-  assert.ok(response.ok, await response.text());
+  // A busy machine can make the server cancel the request, which its key makes safe to repeat.
+  await eventually(async () => {
+    const response = await guest.post('/v1/api/sql', { sql }, { 'idempotency-key': 'first' });
+    assert.ok(response.ok, await response.text());
+  });
 }
 
 /** Creates the tables and about `users` users with their rows. The server must allow anonymous users. */
