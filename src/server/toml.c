@@ -22,6 +22,9 @@ static enum kl_rc fail_at(struct parser *p, const char *at, const char *fmt, ...
     va_start(ap, fmt);
     vsnprintf(detail, sizeof(detail), fmt, ap);
     va_end(ap);
+    if (at < p->end && *at == '\r' && (at + 1 == p->end || at[1] != '\n')) {
+        snprintf(detail, sizeof(detail), "the line ends with CR alone; save the file with LF or CRLF line ends");
+    }
     size_t column = 1 + kl_utf8_len(kl_slice(p->line_start, (size_t)(at - p->line_start)));
     return kl_fail_at(
         p->err, KL_E_INVALID_INPUT, (int)(at - p->start) + 1, "line %d, column %zu: %s", p->line, column, detail);
@@ -41,8 +44,9 @@ static void skip_blanks(struct parser *p) {
 static bool skip_line_end(struct parser *p) {
     skip_blanks(p);
     if (is_at(p, "#")) {
-        const char *end = memchr(p->cur, '\n', (size_t)(p->end - p->cur));
-        p->cur = end ? end : p->end;
+        while (p->cur < p->end && *p->cur != '\n' && *p->cur != '\r') {
+            p->cur++;
+        }
     }
     p->cur += is_at(p, "\r\n");
     if (!is_at(p, "\n")) {

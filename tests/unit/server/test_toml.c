@@ -99,6 +99,8 @@ static void test_syntax_errors(void **state) {
     expect_syntax_error("v = ['a',\n", 2, 1);
     expect_syntax_error("\xC3\xBC = 1", 1, 1);
     expect_syntax_error("a = '\xC3\xBC' x", 1, 9); /* columns count characters, not bytes */
+    expect_syntax_error("# CR\rv = 1\r", 1, 5);    /* a comment must not hide the following lines */
+    expect_syntax_error("a = 1 # CR\rv = 1\n", 1, 11);
     expect_syntax_error("[a", 1, 3);
     expect_syntax_error("[[a]", 1, 4);
     expect_syntax_error("[]", 1, 2);
