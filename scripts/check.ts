@@ -152,7 +152,7 @@ function checkVersion(): Result {
     [['deploy/helm/kalamdb/Chart.yaml'], /^version: (.*)/m, version],
     [['deploy/helm/kalamdb/Chart.yaml'], /^appVersion: (.*)/m, version],
     [['CHANGELOG.md'], /^## (\d\S*)/m, version],
-    [['scripts/duckdb/source.txt'], /^duckdb==(\S+)/m, duckdb], // the packaged licenses must be those of the library
+    [['scripts/duckdb/source.txt'], /^duckdb==(\S+)/m, duckdb], // the header and licenses must be the library's
   ];
   const faults = places.flatMap(([files, pattern, expected]) =>
     files.flatMap((file) => {

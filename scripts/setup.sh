@@ -109,17 +109,29 @@ install_pythons() {
     install_python "python$oldest" "$oldest" python-oldest
 }
 
+# download_duckdb_source DIRECTORY: downloads DuckDB's source distribution into a new directory.
+download_duckdb_source() {
+    local pip=("$1/bin/pip" --quiet --disable-pip-version-check)
+    rm -rf "$1"
+    # pip runs the build backend of a source distribution to read its metadata. That needs no CMake.
+    python3 -m venv "$1"
+    retry "${pip[@]}" install --only-binary :all: --no-deps --requirement scripts/duckdb/source-tools.txt
+    retry env SKBUILD_WHEEL_CMAKE=false SKBUILD_WHEEL_PLATLIB=true "${pip[@]}" download --no-binary duckdb --no-deps \
+        --no-build-isolation --requirement scripts/duckdb/source.txt --dest "$1"
+}
+
 install_duckdb() {
-    local new=$deps/duckdb-packages
-    is_done duckdb scripts/duckdb/package-lock.json && [ -e "$deps/duckdb/libduckdb.so" ] &&
-        [ -e "$deps/duckdb/duckdb.node" ] && return
+    local new=$deps/duckdb-packages pins=(scripts/duckdb/{package-lock.json,source.txt})
+    is_done duckdb "${pins[@]}" && [ -e "$deps/duckdb/libduckdb.so" ] && [ -e "$deps/duckdb/duckdb.node" ] && return
+    download_duckdb_source "$new"
+    # The file gets the current time, because its old one would not trigger a rebuild.
+    tar -xf "$new"/duckdb-*.tar.gz -C "$new" --touch --no-same-owner --strip-components=5 \
+        --wildcards '*/external/duckdb/src/include/duckdb.h'
     npm_install scripts/duckdb "$new"
     # Tests read Parquet with duckdb.node.
-    mv "$new/node_modules/@duckdb/node-bindings-linux-$arch"/{libduckdb.so,duckdb.node} "$deps/duckdb/"
-    mv "$new/node_modules/duckdb/src/duckdb/src/include/duckdb.h" "$deps/duckdb/"
-    touch "$deps/duckdb/duckdb.h" # the packaged file has an old timestamp, which would not trigger a rebuild
+    mv "$new/node_modules/@duckdb/node-bindings-linux-$arch"/{libduckdb.so,duckdb.node} "$new/duckdb.h" "$deps/duckdb/"
     rm -rf "$new"
-    mark_done duckdb scripts/duckdb/package-lock.json
+    mark_done duckdb "${pins[@]}"
 }
 
 # compile_usearch COMPILER DIRECTORY: omits the distance functions, which the server replaces. This takes ten seconds
@@ -144,16 +156,10 @@ install_usearch() {
 # Extracts the licenses that the packages must include, and that the build does not otherwise need.
 install_licenses() {
     local new=$deps/duckdb-source pins=(scripts/duckdb/source.txt scripts/usearch/package-lock.json)
-    local pip=("$new/bin/pip" --quiet --disable-pip-version-check)
     is_done licenses "${pins[@]}" && [ -d "$deps/licenses/duckdb" ] && return
-    rm -rf "$new" "$deps/licenses"
+    rm -rf "$deps/licenses"
     npm_install scripts/usearch "$deps/licenses"
-
-    # pip runs the build backend of a source distribution to read its metadata. That needs no CMake.
-    python3 -m venv "$new"
-    retry "${pip[@]}" install --only-binary :all: --no-deps --requirement scripts/duckdb/source-tools.txt
-    retry env SKBUILD_WHEEL_CMAKE=false SKBUILD_WHEEL_PLATLIB=true "${pip[@]}" download --no-binary duckdb --no-deps \
-        --no-build-isolation --requirement scripts/duckdb/source.txt --dest "$new"
+    download_duckdb_source "$new"
 
     # The excluded directories are not compiled into libduckdb.so.
     mkdir "$deps/licenses/duckdb"

@@ -194,6 +194,8 @@ struct kl_duckdb_reader {
     struct kl_type type;         /* type of the values that the reader produces */
     duckdb_logical_type logical; /* DuckDB's type of the values; the reader owns it */
 };
+/* Returns the name of a type within `t` that kl_duckdb__read cannot convert, or NULL if there is none. */
+const char *kl_duckdb__unreadable_type(duckdb_logical_type t);
 /* Initializes a reader for a logical type, and takes ownership of that type. */
 void kl_duckdb__reader_init(struct kl_duckdb_reader *r, duckdb_logical_type owned);
 /* Destroys the reader's logical type. */

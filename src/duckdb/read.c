@@ -225,7 +225,11 @@ enum kl_rc kl_duckdb__read(
         return read_point(KL_T_TIMESTAMP, us, ret, err);
     }
     case DUCKDB_TYPE_TIMESTAMP_NS:
-        *ret = kl_val_int(KL_T_TIMESTAMP, kl_floor_div(AT(int64_t), 1000));
+    case DUCKDB_TYPE_TIMESTAMP_TZ_NS:
+    case DUCKDB_TYPE_TIME_NS:
+        *ret = AT(int64_t) == INT64_MAX || AT(int64_t) == -INT64_MAX
+                   ? kl_val_infinite(r->type.id, AT(int64_t) > 0 ? 1 : -1)
+                   : kl_val_int(r->type.id, kl_floor_div(AT(int64_t), 1000));
         return KL_OK;
     case DUCKDB_TYPE_DATE:
         return read_point(KL_T_DATE, AT(int32_t), ret, err);
@@ -241,6 +245,7 @@ enum kl_rc kl_duckdb__read(
         return read_interval(AT(duckdb_interval), arena, ret, err);
     case DUCKDB_TYPE_VARCHAR:
     case DUCKDB_TYPE_BLOB:
+    case DUCKDB_TYPE_GEOMETRY:
         *ret = kl_val_str(r->type.id, string_at(c, row));
         return KL_OK;
     case DUCKDB_TYPE_UUID:

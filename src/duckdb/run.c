@@ -47,6 +47,18 @@ static void run_deinit(struct run *r) {
     kl_dk.destroy_result(&r->result);
 }
 
+/* Passes the columns to the sink, unless one of them cannot be converted. */
+static enum kl_rc begin_result(struct run *r, struct kl_sink *sink, struct kl_err *err) {
+    for (size_t i = 0; i < r->n_cols; i++) {
+        const char *type = kl_duckdb__unreadable_type(r->readers[i].logical);
+        if (type != NULL) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "column \"%.*s\" has the unsupported type %s",
+                KL_FMT(kl_utf8_cut(r->cols[i].name, 100)), type);
+        }
+    }
+    return sink->begin(sink, r->cols, r->n_cols, err);
+}
+
 /* Converts the rows of a chunk and passes them to the sink, checking the deadline periodically. */
 static enum kl_rc push_chunk(struct run *r, duckdb_data_chunk chunk, struct kl_sink *sink, struct kl_err *err) {
     size_t n = kl_dk.data_chunk_get_size(chunk);
@@ -131,7 +143,7 @@ static enum kl_rc execute(struct kl_duckdb *d, struct kl_duckdb_plan *plan, stru
     enum kl_rc rc = start(d, plan, &r.result, err);
     if (rc == KL_OK) {
         run_alloc(&r);
-        rc = sink->begin(sink, r.cols, r.n_cols, err);
+        rc = begin_result(&r, sink, err);
         if (rc == KL_OK) {
             rc = fetch_all(&r, sink, err);
         }

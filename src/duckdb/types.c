@@ -145,16 +145,20 @@ struct kl_type kl_duckdb__type_of(duckdb_logical_type t) {
     case DUCKDB_TYPE_TIMESTAMP_NS:
         return KL_TYPE(TIMESTAMP);
     case DUCKDB_TYPE_TIMESTAMP_TZ:
+    case DUCKDB_TYPE_TIMESTAMP_TZ_NS:
         return KL_TYPE(DATETIME);
     case DUCKDB_TYPE_DATE:
         return KL_TYPE(DATE);
     case DUCKDB_TYPE_TIME:
+    case DUCKDB_TYPE_TIME_NS:
     case DUCKDB_TYPE_TIME_TZ:
         return KL_TYPE(TIME);
     case DUCKDB_TYPE_VARCHAR:
         return named_type(t, KL_TYPE(TEXT));
     case DUCKDB_TYPE_BLOB:
         return named_type(t, KL_TYPE(BYTES));
+    case DUCKDB_TYPE_GEOMETRY: /* well-known binary */
+        return KL_TYPE(BYTES);
     case DUCKDB_TYPE_UUID:
         return KL_TYPE(UUID);
     case DUCKDB_TYPE_ARRAY:
@@ -166,6 +170,78 @@ struct kl_type kl_duckdb__type_of(duckdb_logical_type t) {
     default:
         return KL_TYPE(TEXT);
     }
+}
+
+/* Works like kl_duckdb__unreadable_type, and destroys the type. */
+static const char *unreadable_child(duckdb_logical_type owned) {
+    const char *name = kl_duckdb__unreadable_type(owned);
+    kl_dk.destroy_logical_type(&owned);
+    return name;
+}
+
+/* The switch has no default, so that the compiler reports the types that a newer DuckDB adds. */
+const char *kl_duckdb__unreadable_type(duckdb_logical_type t) {
+    const char *name = NULL;
+    switch (kl_dk.get_type_id(t)) {
+    case DUCKDB_TYPE_SQLNULL:
+    case DUCKDB_TYPE_BOOLEAN:
+    case DUCKDB_TYPE_TINYINT:
+    case DUCKDB_TYPE_SMALLINT:
+    case DUCKDB_TYPE_INTEGER:
+    case DUCKDB_TYPE_BIGINT:
+    case DUCKDB_TYPE_HUGEINT:
+    case DUCKDB_TYPE_UTINYINT:
+    case DUCKDB_TYPE_USMALLINT:
+    case DUCKDB_TYPE_UINTEGER:
+    case DUCKDB_TYPE_UBIGINT:
+    case DUCKDB_TYPE_UHUGEINT:
+    case DUCKDB_TYPE_FLOAT:
+    case DUCKDB_TYPE_DOUBLE:
+    case DUCKDB_TYPE_DECIMAL:
+    case DUCKDB_TYPE_DATE:
+    case DUCKDB_TYPE_TIME:
+    case DUCKDB_TYPE_TIME_NS:
+    case DUCKDB_TYPE_TIME_TZ:
+    case DUCKDB_TYPE_TIMESTAMP:
+    case DUCKDB_TYPE_TIMESTAMP_S:
+    case DUCKDB_TYPE_TIMESTAMP_MS:
+    case DUCKDB_TYPE_TIMESTAMP_NS:
+    case DUCKDB_TYPE_TIMESTAMP_TZ:
+    case DUCKDB_TYPE_TIMESTAMP_TZ_NS:
+    case DUCKDB_TYPE_INTERVAL:
+    case DUCKDB_TYPE_VARCHAR:
+    case DUCKDB_TYPE_ENUM:
+    case DUCKDB_TYPE_BLOB:
+    case DUCKDB_TYPE_GEOMETRY:
+    case DUCKDB_TYPE_UUID:
+        return NULL;
+    case DUCKDB_TYPE_LIST:
+        return unreadable_child(kl_dk.list_type_child_type(t));
+    case DUCKDB_TYPE_ARRAY:
+        return unreadable_child(kl_dk.array_type_child_type(t));
+    case DUCKDB_TYPE_MAP:
+        name = unreadable_child(kl_dk.map_type_key_type(t));
+        return name != NULL ? name : unreadable_child(kl_dk.map_type_value_type(t));
+    case DUCKDB_TYPE_STRUCT:
+        for (size_t i = 0; name == NULL && i < kl_dk.struct_type_child_count(t); i++) {
+            name = unreadable_child(kl_dk.struct_type_child_type(t, i));
+        }
+        return name;
+    case DUCKDB_TYPE_UNION:
+        return "UNION";
+    case DUCKDB_TYPE_BIT:
+        return "BIT";
+    case DUCKDB_TYPE_BIGNUM:
+        return "BIGNUM";
+    case DUCKDB_TYPE_VARIANT:
+        return "VARIANT";
+    case DUCKDB_TYPE_INVALID:
+    case DUCKDB_TYPE_ANY:
+    case DUCKDB_TYPE_STRING_LITERAL:
+    case DUCKDB_TYPE_INTEGER_LITERAL:
+        break;
+    }
+    return "unknown";
 }
 
 void kl_duckdb_copy_select(const struct kl_sink_col *cols, size_t n, bool portable, struct kl_buf *out) {

@@ -275,6 +275,30 @@ static void test_result_types(void **state) {
     expect_error(q, "SELECT [1.0::FLOAT, NULL]::FLOAT[2]", KL_E_TYPE);
 }
 
+/* Checks the types that test_result_types omits, and that a type without a conversion fails even without rows. */
+static void test_remaining_result_types(void **state) {
+    struct kl_duckdb_query q = {0};
+    expect(q, "SELECT true, 1::SMALLINT, 2::INTEGER, 3::UHUGEINT, 1.5::FLOAT, 2.5::DOUBLE, 'a'::BLOB", NULL,
+        "true|1|2|3|1.5|2.5|\\x61\n");
+    expect(q, "SELECT '00000000-0000-0000-0000-000000000005'::UUID", "UUID", "00000000-0000-0000-0000-000000000005\n");
+    expect(q, "SELECT '01:02:03'::TIME, '01:02:03.123456789'::TIME_NS, '01:02:03+00'::TIMETZ", "TIME,TIME,TIME",
+        "01:02:03|01:02:03.123456|01:02:03\n");
+    expect(q,
+        "SELECT '2020-01-01 01:02:03.5'::TIMESTAMP, '2020-01-01 01:02:03.5'::TIMESTAMP_MS, '-infinity'::TIMESTAMP_NS",
+        "TIMESTAMP,TIMESTAMP,TIMESTAMP", "2020-01-01 01:02:03.5|2020-01-01 01:02:03.5|-infinity\n");
+    expect(q, "SELECT '2020-01-01 01:00:00+01'::TIMESTAMPTZ, '2020-01-01 00:00:00.123456789+00'::TIMESTAMPTZ_NS", NULL,
+        "2020-01-01 00:00:00+00|2020-01-01 00:00:00.123456+00\n");
+    expect(q, "SELECT 'POINT(0 0)'::GEOMETRY", "BYTES", "\\x010100000000000000000000000000000000000000\n");
+    static const char *const unsupported[][2] = {{"'1'::BIT", "BIT"}, {"1::BIGNUM", "BIGNUM"},
+        {"1::VARIANT", "VARIANT"}, {"union_value(a := 1)", "UNION"}, {"[{'a': MAP {1: '1'::BIT}}]", "BIT"}};
+    for (size_t i = 0; i < KL_LEN(unsupported); i++) {
+        kl_autofree char *sql = kl_xprintf("SELECT 1, %s AS v LIMIT 0", unsupported[i][0]);
+        kl_autofree char *message = kl_xprintf("column \"v\" has the unsupported type %s", unsupported[i][1]);
+        const struct kl_err err = expect_error(q, sql, KL_E_UNSUPPORTED);
+        assert_string_equal(err.msg, message);
+    }
+}
+
 /* ---- plans ---- */
 static const struct kl_sink_col ab[] = {
     {.name = KL_S("a"), .type = KL_TYPE(BIGINT)}, {.name = KL_S("b"), .type = KL_TYPE(TEXT)}};
@@ -641,6 +665,7 @@ int main(void) {
         cmocka_unit_test(test_every_value_survives),
         cmocka_unit_test(test_every_parameter_survives),
         cmocka_unit_test(test_result_types),
+        cmocka_unit_test(test_remaining_result_types),
         cmocka_unit_test(test_a_plan_serves_many_callers),
         cmocka_unit_test(test_projection_reaches_the_source),
         cmocka_unit_test(test_recursive_query_reads_the_table_again),
