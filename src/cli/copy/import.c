@@ -16,9 +16,7 @@ struct source {
     struct kl_copy_file file;
     bool is_open;
     enum kl_copy_format format;
-    struct kl_copy_columns typed; /* the columns of a Parquet file */
-    char *parquet;                /* local path of the Parquet file, or NULL */
-    int spool_fd;                 /* temporary copy of Parquet data from a pipe or URL; -1 if there is none */
+    struct kl_copy_parquet parquet;
 };
 
 struct import {
@@ -66,12 +64,22 @@ static enum kl_rc read_sample(struct import *m, struct source *s, struct kl_err 
  * file, because the reader must seek. */
 static enum kl_rc open_parquet(struct source *s, const char *path, struct kl_err *err) {
     if (strcmp(path, "-") == 0 || kl_cli__is_web_url(path)) {
-        KL_TRY(kl_copy__spool(path, &s->spool_fd, err));
+        KL_TRY(kl_copy__spool(path, &s->parquet.spool_fd, err));
     }
-    s->parquet = s->spool_fd >= 0 ? kl_xprintf("/proc/self/fd/%d", s->spool_fd) : kl_xstrdup(path);
-    s->file = (struct kl_copy_file){
-        .in = {.name = strcmp(path, "-") == 0 ? "standard input" : path, .line = 1}, .fd = -1, .size = -1};
-    return kl_copy__parquet_read(s->parquet, &(struct kl_copy_parquet){.columns = &s->typed}, err);
+    s->parquet.name = strcmp(path, "-") == 0 ? "standard input" : path;
+    s->file = (struct kl_copy_file){.in = {.name = s->parquet.name, .line = 1}, .fd = -1, .size = -1};
+    return kl_copy__parquet_open(&s->parquet, err);
+}
+
+/* Assigns the fields of a surveyed Parquet file to their columns. */
+static enum kl_rc assign_fields(const struct import *m, struct source *s, struct kl_err *err) {
+    const char *roles = s->surveyed.layout.fields;
+    for (size_t i = 0, n = 0; i < s->parquet.columns.n; i++) {
+        if (roles == NULL || roles[i] == KL_COPY_FIELD_COLUMN) {
+            KL_TRY(kl_copy__parquet_assign(&s->parquet, i, &m->survey.columns.all[s->surveyed.targets[n++]], err));
+        }
+    }
+    return KL_OK;
 }
 
 /* Opens file i and reads its sample, unless it is open. */
@@ -96,7 +104,7 @@ static enum kl_rc open_source(struct import *m, size_t i, struct kl_err *err) {
 
 /* Closes one of several files, unless it cannot be read again. */
 static void suspend_source(const struct import *m, struct source *s) {
-    if (m->transfer.options->n_files > 1 && s->parquet == NULL &&
+    if (m->transfer.options->n_files > 1 && s->format != KL_COPY_PARQUET &&
         (s->file.size >= 0 || kl_cli__is_web_url(s->file.in.name))) {
         kl_copy__close(&s->file);
         s->file = (struct kl_copy_file){.fd = -1};
@@ -117,12 +125,13 @@ static enum kl_rc survey(struct import *m, const struct kl_copy_columns *table, 
         *f = (struct kl_copy_source){.name = s->file.in.name,
             .sample = f->sample,
             .is_complete = f->is_complete,
-            .typed = s->parquet != NULL ? &s->typed : NULL,
+            .typed = s->format == KL_COPY_PARQUET ? &s->parquet.columns : NULL,
             .layout = m->options};
         f->layout.format = s->format;
         f->layout.has_format = true;
         f->layout.encoding = s->file.encoding;
         KL_TRY(kl_copy_survey_add(&m->survey, f, err));
+        KL_TRY(assign_fields(m, s, err));
         suspend_source(m, s);
     }
     return kl_copy_survey_decide(&m->survey, err);
@@ -197,9 +206,9 @@ static enum kl_rc send_source(struct import *m, size_t i, struct kl_err *err) {
     KL_TRY(open_source(m, i, err));
     KL_TRY(kl_copy_survey_finish(&m->survey, &s->surveyed, &columns, err));
     kl_buf_slice(&head, kl_slice_head(s->surveyed.sample, s->surveyed.head_bytes));
-    for (size_t k = 0; k < s->typed.n; k++) {
-        kl_cli__csv_field(&head, kl_slice_str(s->typed.all[k].name));
-        kl_buf_putc(&head, k + 1 < s->typed.n ? ',' : '\n');
+    for (size_t k = 0; k < s->parquet.columns.n; k++) {
+        kl_cli__csv_field(&head, kl_slice_str(s->parquet.columns.all[k].name));
+        kl_buf_putc(&head, k + 1 < s->parquet.columns.n ? ',' : '\n');
     }
     put_layout(s->surveyed.layout, &options);
 
@@ -212,7 +221,7 @@ static enum kl_rc send_source(struct import *m, size_t i, struct kl_err *err) {
         const struct kl_copy_upload upload = {.file = &s->file,
             .reader = &reader,
             .import = &rows,
-            .parquet = s->parquet,
+            .parquet = s->format == KL_COPY_PARQUET ? &s->parquet : NULL,
             .head = kl_buf_view(&head),
             .options = kl_buf_view(&options)};
         rc = kl_copy__transfer(&m->transfer, &upload, err);
@@ -268,17 +277,13 @@ bool kl_cli__import(struct kl_cli *cli, const struct kl_copy_options *o) {
     struct kl_err err = {0};
     kl_arena_init(&m.arena, SIZE_MAX);
     for (size_t i = 0; i < o->n_files; i++) {
-        m.sources[i] = (struct source){.file.fd = -1, .spool_fd = -1};
+        m.sources[i] = (struct source){.file.fd = -1, .parquet.spool_fd = -1};
     }
     bool ok = kl_copy__transfer_end(&m.transfer, run(&m, &err), &err);
 
     for (struct source *s = m.sources; s < m.sources + o->n_files; s++) {
         kl_copy__close(&s->file);
-        kl_copy_columns_free(&s->typed);
-        free(s->parquet);
-        if (s->spool_fd >= 0) {
-            close(s->spool_fd);
-        }
+        kl_copy__parquet_close(&s->parquet);
     }
     free(m.sources);
     kl_copy_survey_deinit(&m.survey);

@@ -48,15 +48,30 @@ enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_downlo
  * `err` is NULL, cancels the download first. */
 enum kl_rc kl_copy__download_end(struct kl_copy_download *d, struct kl_err *err);
 
-/* Destination for the contents of a Parquet file. DuckDB reads and writes these files (parquet.c). */
-struct kl_copy_parquet {
-    /* Callback for each row. If it is NULL, only the column definitions are read. */
-    enum kl_rc (*row)(void *ctx, const struct kl_copy_row *row, struct kl_err *err);
-    void *ctx;
-    struct kl_copy_columns *columns; /* receives the file's columns; NULL if the caller does not need them */
+/* ---- Parquet files, which DuckDB reads and writes (parquet.c, arrow.c) ---- */
+struct kl_copy_parquet_field {
+    int64_t units_per_second; /* for a duration, which the file stores as an integer; otherwise 0 */
+    const char *unsupported;  /* describes the values if they cannot be imported; otherwise NULL */
+    uint8_t target;           /* the type of the column that receives the values; KL_T_NULL if the field is skipped */
 };
-/* Reads a Parquet file and passes its columns and rows to `to`. Cells are passed as strings. */
-enum kl_rc kl_copy__parquet_read(const char *path, const struct kl_copy_parquet *to, struct kl_err *err);
+struct kl_copy_parquet {
+    const char *name;                     /* the path, unless there is a temporary copy */
+    int spool_fd;                         /* temporary copy of the data from a pipe or URL; -1 if there is none */
+    struct kl_copy_columns columns;       /* the file's columns */
+    struct kl_copy_parquet_field *fields; /* one for each column */
+};
+/* Reads the columns of the file. The caller must call kl_copy__parquet_close, even after a failure. */
+enum kl_rc kl_copy__parquet_open(struct kl_copy_parquet *p, struct kl_err *err);
+/* Closes the temporary copy, and frees the columns. */
+void kl_copy__parquet_close(struct kl_copy_parquet *p);
+/* Assigns field i to a column. Fails if that column would give the values another meaning. */
+enum kl_rc kl_copy__parquet_assign(
+    struct kl_copy_parquet *p, size_t i, const struct kl_copy_column *column, struct kl_err *err);
+/* Passes each row to a callback, as a line of CSV without cells. */
+enum kl_rc kl_copy__parquet_read(const struct kl_copy_parquet *p,
+    enum kl_rc (*row)(void *ctx, const struct kl_copy_row *row, struct kl_err *err), void *ctx, struct kl_err *err);
+/* Completes the n fields of a file from its Arrow schema. Ignores a schema that is invalid or has other fields. */
+void kl_copy__arrow_schema(struct kl_slice message, struct kl_copy_parquet_field *fields, size_t n);
 /* Writes `rows` to a Parquet file. Each slot of a row corresponds to one entry of `cols`. The caller keeps ownership of
  * `rows`. */
 enum kl_rc kl_copy__parquet_write(
@@ -201,12 +216,12 @@ struct kl_copy_transfer {
 /* One file to send. */
 struct kl_copy_upload {
     struct kl_copy_file *file;
-    struct kl_copy_reader *reader; /* reads the file; its `names` are the columns to write */
-    struct kl_copy_import *import; /* wraps the reader; NULL for \copy */
-    const char *parquet;           /* local path of the Parquet file whose rows are added to the input, or NULL */
-    struct kl_slice head;          /* the text that precedes the rows */
-    struct kl_slice options;       /* the options of COPY that describe the rows */
-    unsigned max_rejected;         /* 0 means KL_LOAD_REJECTED_MAX */
+    struct kl_copy_reader *reader;         /* reads the file; its `names` are the columns to write */
+    struct kl_copy_import *import;         /* wraps the reader; NULL for \copy */
+    const struct kl_copy_parquet *parquet; /* the Parquet file whose rows are added to the input, or NULL */
+    struct kl_slice head;                  /* the text that precedes the rows */
+    struct kl_slice options;               /* the options of COPY that describe the rows */
+    unsigned max_rejected;                 /* 0 means KL_LOAD_REJECTED_MAX */
 };
 /* Sets t->table, and adds the columns that the command lists and those of the table to `listed` and `table`. Fails if
  * the table does not exist, unless the options create it, in which case *ret_is_new is set. */

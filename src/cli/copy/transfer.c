@@ -119,7 +119,7 @@ static enum kl_rc send_rows(struct sending *s, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     u->reader->raw_only = s->order == NULL;
     if (u->parquet != NULL) {
-        KL_TRY(kl_copy__parquet_read(u->parquet, &(struct kl_copy_parquet){.row = send_parquet_row, .ctx = s}, err));
+        KL_TRY(kl_copy__parquet_read(u->parquet, send_parquet_row, s, err));
     }
     while (u->parquet == NULL && (rc = next_row(u, &row, err)) == KL_OK) {
         KL_TRY(send_row(s, &row, err));
