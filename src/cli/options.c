@@ -121,7 +121,9 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      --date-order ORDER dmy, mdy or ymd, for dates such as 03/04/2026\n"
                              "      --decimal point|comma\n"
                              "                         decimal separator, for numbers such as 1,234\n"
-                             "      --time-unit UNIT   s, ms, us, ns, days or excel, for numeric times\n"
+                             "      --time-unit [COLUMN=]UNIT\n"
+                             "                         s, ms, us, ns, days or excel, for numeric times\n"
+                             "      --replace-invalid  replace U+0000 and unpaired surrogates with U+FFFD\n"
                              "      --array PATH       member of a JSON object that contains the rows\n"
                              "      --rename NAME=COLUMN\n"
                              "                         import a column of the file into this column\n"
@@ -224,6 +226,7 @@ enum {
     OPT_DATE_ORDER,
     OPT_DECIMAL,
     OPT_TIME_UNIT,
+    OPT_REPLACE_INVALID,
     OPT_ARRAY,
     OPT_RENAME,
     OPT_SKIP_COLUMN,
@@ -295,6 +298,7 @@ static const struct option long_options[] = {
     {"date-order", required_argument, NULL, OPT_DATE_ORDER},
     {"decimal", required_argument, NULL, OPT_DECIMAL},
     {"time-unit", required_argument, NULL, OPT_TIME_UNIT},
+    {"replace-invalid", no_argument, NULL, OPT_REPLACE_INVALID},
     {"array", required_argument, NULL, OPT_ARRAY},
     {"rename", required_argument, NULL, OPT_RENAME},
     {"skip-column", required_argument, NULL, OPT_SKIP_COLUMN},

@@ -52,7 +52,8 @@ static void put_words(struct kl_slice name, const char *separator, struct kl_buf
 char *kl_copy_column_name(struct kl_slice name, size_t position) {
     kl_auto_buf out = {0};
     put_words(name, "_", &out);
-    return out.len > 0 ? kl_xprintf("%.*s", KL_FMT(kl_buf_view(&out))) : kl_xprintf("column_%zu", position + 1);
+    const struct kl_slice cut = kl_utf8_cut(kl_buf_view(&out), KL_COPY__NAME_BYTES);
+    return out.len > 0 ? kl_xprintf("%.*s", KL_FMT(cut)) : kl_xprintf("column_%zu", position + 1);
 }
 
 /* Adds the words of each name to the index. Words that two columns share match neither. */
@@ -98,5 +99,14 @@ size_t kl_copy__match_alias(const struct kl_map *aliases, struct kl_slice name) 
 size_t kl_copy_match_column(const struct kl_map *index, struct kl_slice name, size_t position) {
     void *exact = kl_map_get(index, name);
     size_t at = exact != NULL && exact != AMBIGUOUS ? (size_t)exact - 1 : find_words(index, name, "_", position);
-    return at != SIZE_MAX ? at : find_words(index, name, "", position);
+    at = at != SIZE_MAX ? at : find_words(index, name, "", position);
+    if (at != SIZE_MAX || name.len <= KL_COPY__NAME_BYTES / 2) {
+        return at;
+    }
+
+    /* The column can have the truncated name, or its truncated words, which can be twice as long as the name. */
+    kl_autofree char *plain = kl_copy_column_name(kl_utf8_cut(name, NAME_BYTES), position);
+    exact = kl_map_get(index, kl_utf8_cut(name, KL_COPY__NAME_BYTES));
+    exact = exact != NULL ? exact : kl_map_get(index, kl_slice_str(plain));
+    return exact != AMBIGUOUS ? (size_t)exact - 1 : SIZE_MAX;
 }

@@ -93,8 +93,8 @@ void kl_copy_index_columns(const struct kl_copy_columns *c, struct kl_map *index
 /* Returns the index of the column that a name at this position of a file matches, or SIZE_MAX. An exact match has
  * precedence. Otherwise case, spaces and punctuation are ignored, so "Order Date" and orderDate match order_date. */
 size_t kl_copy_match_column(const struct kl_map *index, struct kl_slice name, size_t position);
-/* Converts a name from a file to a column name, such as order_date. A name without letters or digits becomes column_N,
- * where N is position + 1. The caller frees the result. */
+/* Converts a name from a file to a column name, such as order_date. It has at most 63 bytes. A name without letters
+ * or digits becomes column_N, where N is position + 1. The caller frees the result. */
 char *kl_copy_column_name(struct kl_slice name, size_t position);
 
 /* One parsed row. Its contents are valid until the next row is read. */
@@ -116,11 +116,12 @@ struct kl_copy_reader {
     bool skips_spaces;             /* with loose quotes: spaces after a delimiter are not part of the field */
     uint64_t unclosed_until;       /* with loose quotes: the offset in the file up to which no quoted field is closed */
     struct kl_copy_columns *names; /* the columns, with their types once these are known */
+    bool is_forgiving;     /* import.h converts the numbers for times, and MongoDB's wrappers in JSON are removed */
+    bool replaces_invalid; /* see kl_copy_layout */
     /* The next six fields are for JSON. */
     const char *array;           /* path of the member that contains the rows, such as "data.messages", or NULL */
     bool discovers_columns;      /* each unknown key adds a column */
     bool skips_unknown;          /* keys that match no column are ignored */
-    bool keeps_time_numbers;     /* a number for a date or timestamp is not converted */
     struct kl_map column_index;  /* see kl_copy_index_columns */
     struct kl_map aliases;       /* see kl_copy__add_alias */
     struct kl_copy_nesting {     /* the position in the structure around the rows (json_rows.c) */

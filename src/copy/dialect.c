@@ -35,7 +35,7 @@ static void describe(
         ret->ends_blank = text.len == 0;
         ret->n_filled += text.len > 0;
         if (is_early && text.len > 0) {
-            ret->has_number |= kl_copy__read_forms(text, KL_COPY_NUMBER_FORMS).forms != 0;
+            ret->has_number |= kl_copy_read_forms(text, KL_COPY_NUMBER_FORMS).forms != 0;
             ret->n_matches += kl_copy__match_alias(&s->aliases, text) != SIZE_MAX ||
                               (s->table != NULL && kl_copy_match_column(&s->index, text, i) != SIZE_MAX);
         }
@@ -199,13 +199,18 @@ static enum kl_rc choose(
     struct kl_copy_survey *s, struct kl_copy_source *f, size_t expected, struct trial *ret, struct kl_err *err) {
     struct kl_copy_layout *l = &f->layout;
     f->head_bytes = skip_first_lines(f);
-    const char chosen[] = {l->delimiter == '\0' && l->format == KL_COPY_TSV ? '\t' : l->delimiter, '\0'};
-    const char *candidates = chosen[0] != '\0' ? chosen : ",;\t|";
+    const char chosen[] = {l->delimiter, '\0'}, *all = l->format == KL_COPY_TSV ? "\t,;|" : ",;\t|";
+    const char *candidates = chosen[0] != '\0' ? chosen : all;
     char rival = '\0';
     for (const char *d = candidates; *d != '\0'; d++) {
         struct trial t = {.delimiter = *d};
         read_records(s, f, f->head_bytes, l->skip_lines + 1, &t);
         evaluate(l, expected, &t);
+        if (l->format == KL_COPY_TSV && d != candidates && ret->delimiter == '\t' &&
+            (ret->n_regular > 0 || ret->n_matches > 0 || t.n_regular == 0 ||
+                (t.n_matches == 0 && t.header != ret->header))) {
+            continue; /* another delimiter must split a header that tabs leave whole */
+        }
         int order = d == candidates ? 1 : compare(&t, ret);
         if (order > 0) {
             *ret = t;
@@ -228,9 +233,10 @@ static enum kl_rc choose(
             (unsigned long long)line - 1);
         return KL_E_INVALID_INPUT;
     }
-    if (chosen[0] == '\0' && ret->delimiter != ',') {
+    if (chosen[0] == '\0' && ret->delimiter != all[0]) {
         kl_copy__note(s, "%s: fields are delimited by %s", f->name, delimiter_name(ret->delimiter));
     }
+    l->format = chosen[0] == '\0' && ret->delimiter == '\t' ? KL_COPY_TSV : l->format;
     return KL_OK;
 }
 
@@ -267,6 +273,23 @@ static enum kl_rc read_header(struct kl_copy_survey *s, struct kl_copy_source *f
     }
     f->head_bytes = r->in->at;
     return rc;
+}
+
+/* Fails if the header looks like a row. If it is not matched with a table's columns, that row would be lost. */
+static enum kl_rc check_header(
+    const struct kl_copy_source *f, const struct kl_copy_columns *names, struct kl_err *err) {
+    for (size_t i = 0; i < names->n; i++) {
+        const struct kl_copy_cell cell = {KL_COPY_PLAIN, kl_slice_str(names->all[i].name)};
+        const uint8_t type = kl_copy__guess_type(KL_TYPE(NULL), &cell, false).id;
+        const unsigned forms = KL_COPY_DATE_FORMS | KL_COPY_NUMBER_FORMS, n = f->layout.skip_lines;
+        if (kl_type_is_point(type) || type == KL_T_UUID || kl_copy_read_forms(cell.text, forms).forms != 0) {
+            kl_fail(err, KL_E_INVALID_INPUT, "%s:%u: this line may be a row, not a header, because it has \"%.*s\"",
+                f->name, n + 1, KL_FMT(kl_utf8_cut(cell.text, 40)));
+            kl_err_hint(err, "For a row, add --no-header and a column list. For a header, add --skip-lines %u.", n);
+            return KL_E_INVALID_INPUT;
+        }
+    }
+    return KL_OK;
 }
 
 /* Sets the role of each field. A field is blank if it has neither a name nor a value in the first rows, as the one
@@ -316,6 +339,9 @@ enum kl_rc kl_copy__find_dialect(struct kl_copy_survey *s, struct kl_copy_source
     kl_copy__open_sample(f, &in, &r);
     in.at = f->head_bytes;
     enum kl_rc rc = l->no_header ? KL_OK : read_header(s, f, &r, names, err);
+    if (rc == KL_OK && !l->has_skip_lines && (s->table == NULL || (s->listed != NULL && s->listed->n > 0))) {
+        rc = check_header(f, names, err);
+    }
     if (rc == KL_OK) {
         rc = find_blank_fields(s, f, &r, l->no_header ? expected : names->n, names, err);
     }

@@ -17,7 +17,7 @@ static void set_example(
 /* Excludes the forms in which a value is invalid, and records it if it is ambiguous or contradicts earlier values. */
 static void add_clue(struct kl_copy__clues *c, unsigned family, const struct kl_copy_source *f, uint8_t type,
     struct kl_slice text, uint64_t line) {
-    const struct kl_copy__readings found = kl_copy__read_forms(text, family);
+    const struct kl_copy_readings found = kl_copy_read_forms(text, family);
     if (found.forms == 0) {
         return;
     }
@@ -42,7 +42,7 @@ static void add_clue(struct kl_copy__clues *c, unsigned family, const struct kl_
 static void guess_in_form(struct kl_type *type, unsigned forms, struct kl_copy_cell cell) {
     char storage[KL_COPY__FORM_BYTES];
     struct kl_buf standard = kl_buf_on(storage, sizeof(storage));
-    forms = type->id == KL_T_TEXT ? 0 : kl_copy__read_forms(cell.text, forms).forms;
+    forms = type->id == KL_T_TEXT ? 0 : kl_copy_read_forms(cell.text, forms).forms;
     if (forms != 0 && kl_copy__rewrite(cell.text, forms & -forms, &standard)) {
         cell.text = kl_buf_view(&standard);
     }
@@ -54,6 +54,9 @@ static void observe_new(
     struct kl_copy_evidence *e, const struct kl_copy_source *f, const struct kl_copy_cell *cell, uint64_t line) {
     const struct kl_slice text = cell->text;
     bool is_json = f->layout.format == KL_COPY_JSON || f->layout.format == KL_COPY_JSONL;
+    if (!is_json && cell->kind == KL_COPY_QUOTED && text.len == 0 && f->layout.format != KL_COPY_TEXT) {
+        return; /* it is NULL in any column that is not TEXT */
+    }
     e->as_is = kl_copy__guess_type(e->as_is, cell, is_json);
 
     /* Versions such as 1.2.24 are not dates, and telephone numbers such as 555 123 456 are not numbers. */
@@ -80,6 +83,27 @@ static void observe_new(
     }
 }
 
+static unsigned unit_of(const struct kl_copy_evidence *e, const struct kl_copy_layout *l) {
+    return (e->unit != 0 ? e->unit : l->form & KL_COPY_UNITS) & ~KL_COPY_NO_UNIT;
+}
+
+/* Records whether a value is a plausible time. Only numbers other than 0 can confirm a unit. */
+static void observe_time(struct kl_copy_evidence *e, const struct kl_copy_source *f, struct kl_type type,
+    const struct kl_copy_cell *cell, uint64_t line) {
+    struct kl_err err;
+    unsigned unit = unit_of(e, &f->layout);
+    if (unit != 0 &&
+        (kl_slice_eq_str(cell->text, "0") || kl_copy_read_forms(cell->text, KL_COPY_NUMBER_FORMS).forms == 0)) {
+        return;
+    }
+    bool is_plausible = kl_copy__check_unit(&f->layout, type, unit, cell, &err) == KL_OK;
+    e->has_time |= is_plausible;
+    e->needs_unit = e->needs_unit || kl_copy__check_unit(&f->layout, type, 0, cell, &err) != KL_OK;
+    if (!is_plausible && e->implausible.file == NULL) {
+        set_example(&e->implausible, f, cell->text, line);
+    }
+}
+
 void kl_copy__observe(struct kl_copy_survey *s, const struct kl_copy_source *f, size_t i,
     const struct kl_copy_cell *cell, uint64_t line) {
     struct kl_copy_evidence *e = &s->evidence[i];
@@ -94,12 +118,7 @@ void kl_copy__observe(struct kl_copy_survey *s, const struct kl_copy_source *f, 
     } else if (kl_type_is_number(type.id) && !is_json_value) {
         add_clue(&e->numbers, KL_COPY_NUMBER_FORMS, f, type.id, cell->text, line);
     } else if (kl_type_is_point(type.id) && cell->text.len > 0) {
-        struct kl_err err;
-        bool needs_unit = kl_copy__check_unit(&f->layout, type, cell, &err) != KL_OK;
-        e->has_time |= !needs_unit;
-        if (needs_unit && e->unitless.file == NULL) {
-            set_example(&e->unitless, f, cell->text, line);
-        }
+        observe_time(e, f, type, cell, line);
         add_clue(&e->dates, KL_COPY_DATE_FORMS, f, type.id, cell->text, line);
     }
 }
@@ -144,24 +163,28 @@ static const char *describe_form(unsigned form) {
 
 static bool is_single(unsigned forms) { return forms != 0 && (forms & (forms - 1)) == 0; }
 
-/* Decides the form of a column. `usual_order` has the orders of all columns whose dates decide theirs. */
-static enum kl_rc decide_form(struct kl_copy_survey *s, size_t i, unsigned usual_order, struct kl_err *err) {
+/* Decides the form of a column. `decided` has the forms of all columns whose values decide theirs. */
+static enum kl_rc decide_form(struct kl_copy_survey *s, size_t i, unsigned decided, struct kl_err *err) {
     const struct kl_copy_column *column = &s->columns.all[i];
     struct kl_copy_evidence *e = &s->evidence[i];
     unsigned family = kl_copy__forms_of(column->type.id);
     const struct kl_copy__clues *c = family == KL_COPY_DATE_FORMS ? &e->dates : &e->numbers;
-    if (e->unitless.file != NULL && !e->has_time) {
-        const struct kl_copy_cell cell = {KL_COPY_PLAIN, kl_slice_str(e->unitless.text)};
+    if (e->implausible.file != NULL && e->unit == 0 && !e->needs_unit) {
+        e->unit = KL_COPY_NO_UNIT;
+        kl_copy__note(s, "%s: --time-unit does not apply, because %s needs no unit", column->name, e->implausible.text);
+    } else if (e->implausible.file != NULL && !e->has_time) {
+        const struct kl_copy_cell cell = {KL_COPY_PLAIN, kl_slice_str(e->implausible.text)};
         /* This value has failed the check before, so the call only sets the error. */
-        (void)kl_copy__check_unit(&(struct kl_copy_layout){.format = KL_COPY_JSON}, KL_TYPE(TIMESTAMP), &cell, err);
-        return locate(&e->unitless, column, err);
+        (void)kl_copy__check_unit(
+            &(struct kl_copy_layout){.format = KL_COPY_JSON}, column->type, unit_of(e, s->options), &cell, err);
+        return locate(&e->implausible, column, err);
     }
     e->form = prescribed_form(s, column, family);
     if (family == 0 || e->form != 0) {
         return KL_OK;
     }
 
-    unsigned possible = family & ~c->excluded;
+    unsigned possible = family & ~c->excluded, usual = decided & family;
     if (c->conflict.file != NULL) {
         kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" and \"%s\" in line %llu have different %s", c->conflict.text,
             c->deciding.text, (unsigned long long)c->deciding.line,
@@ -175,35 +198,34 @@ static enum kl_rc decide_form(struct kl_copy_survey *s, size_t i, unsigned usual
         if (possible != KL_COPY_POINT || c->ambiguous.file != NULL) {
             kl_copy__note(s, "%s: %s, as in \"%s\"", column->name, describe_form(possible), c->deciding.text);
         }
-    } else if (is_single(usual_order) && (usual_order & possible)) {
-        e->form = usual_order;
-        if (c->ambiguous.file != NULL) {
-            kl_copy__note(s, "%s: %s, as in the other columns", column->name, describe_form(usual_order));
+    } else if (is_single(usual) && (usual & possible) && (family == KL_COPY_DATE_FORMS || c->ambiguous.file != NULL)) {
+        e->form = usual;
+        if (s->table == NULL && usual == KL_COPY_COMMA) {
+            s->columns.all[i].type = e->as_comma;
         }
-    } else if (c->ambiguous.file != NULL) {
-        kl_copy__fail_ambiguous(kl_slice_str(c->ambiguous.text), possible, err);
-        return locate(&c->ambiguous, column, err);
+        if (c->ambiguous.file != NULL) {
+            kl_copy__note(s, "%s: %s, as in the other columns", column->name, describe_form(usual));
+        }
+    } else if (c->ambiguous.file != NULL || (c->implied.file != NULL && (usual & KL_COPY_COMMA))) {
+        const struct kl_copy__example *example = c->ambiguous.file != NULL ? &c->ambiguous : &c->implied;
+        kl_copy__fail_ambiguous(kl_slice_str(example->text), possible, err);
+        return locate(example, column, err);
     }
     return KL_OK;
 }
 
 enum kl_rc kl_copy_survey_decide(struct kl_copy_survey *s, struct kl_err *err) {
-    unsigned usual_order = 0;
-    bool has_decimal_comma = false;
+    unsigned decided = 0;
     KL_TRY(kl_copy__check_options(s, err));
     for (size_t i = 0; i < s->columns.n; i++) {
         struct kl_copy_column *c = &s->columns.all[i];
         c->type = c->type.id == KL_T_NULL && s->table == NULL ? choose_type(s, i) : c->type;
-        unsigned possible = KL_COPY_DATE_FORMS & ~s->evidence[i].dates.excluded;
-        usual_order |= kl_type_is_point(c->type.id) && is_single(possible) ? possible : 0;
-        has_decimal_comma |= kl_type_is_number(c->type.id) && (s->evidence[i].numbers.excluded & KL_COPY_POINT);
+        const struct kl_copy_evidence *e = &s->evidence[i];
+        unsigned possible = kl_copy__forms_of(c->type.id) & ~(e->dates.excluded | e->numbers.excluded);
+        decided |= is_single(possible) ? possible : 0;
     }
     for (size_t i = 0; i < s->columns.n; i++) {
-        struct kl_copy__clues *c = &s->evidence[i].numbers;
-        if (has_decimal_comma && c->ambiguous.file == NULL) { /* then no point is implied */
-            c->ambiguous = c->implied;
-        }
-        KL_TRY(decide_form(s, i, usual_order, err));
+        KL_TRY(decide_form(s, i, decided, err));
     }
     return KL_OK;
 }

@@ -9,6 +9,9 @@
 
 #define MICROSECONDS_MIN 1e13 /* see types/timestamp_number.h */
 #define EXCEL_DAYS_TO_1970 25569
+#define DAY_US 86400e6L
+#define DAYS_TO_YEAR_1 (-719162) /* from 1970 */
+#define DAYS_TO_YEAR_10000 2932897
 
 static size_t count_digits(struct kl_slice s) {
     size_t n = 0;
@@ -153,6 +156,26 @@ static void put_spaced(struct kl_slice s, struct kl_buf *out) {
     }
 }
 
+/* Appends a time without the word before an offset such as UTC+03:00, whose sign SQL would reverse as POSIX does, and
+ * without the zone's name that JavaScript adds in parentheses. Appends nothing if there is no such offset. */
+static void put_iso_offset(struct kl_slice text, struct kl_buf *out) {
+    for (size_t i = 1; i + 4 < text.len; i++) {
+        const struct kl_slice word = kl_slice(text.ptr + i, 3);
+        if ((text.ptr[i + 1] | ' ') < 'm' || text.ptr[i - 1] == '/' || /* Etc/GMT-5 is the name of a zone */
+            !(kl_slice_ieq_str(word, "UTC") || kl_slice_ieq_str(word, "GMT"))) {
+            continue;
+        }
+        struct kl_slice s = kl_slice_trim(kl_slice_from(text, i + 3));
+        bool is_west = consume(&s, "-") || consume(&s, "\u2212");
+        if (is_west || consume(&s, "+")) {
+            const char *name = s.len > 0 && s.ptr[s.len - 1] == ')' ? memchr(s.ptr, '(', s.len) : NULL;
+            s.len = name != NULL ? (size_t)(name - s.ptr) : s.len;
+            kl_buf_printf(out, "%.*s%c%.*s", (int)i, text.ptr, is_west ? '-' : '+', KL_FMT(s));
+        }
+        return;
+    }
+}
+
 /* ---- numbers for dates and timestamps ---- */
 
 static bool parse_time_number(struct kl_slice text, long double *ret) {
@@ -177,8 +200,19 @@ static bool is_own_number(const struct kl_copy_layout *l, uint8_t type, const st
            kl_temporal_fits(type, *ret) && (*ret == 0 || fabs((double)*ret) >= MICROSECONDS_MIN);
 }
 
-enum kl_rc kl_copy__check_unit(
-    const struct kl_copy_layout *l, struct kl_type type, const struct kl_copy_cell *cell, struct kl_err *err) {
+/* Returns the microseconds since 1970 that a number in a unit represents. */
+static long double to_microseconds(long double n, unsigned unit) {
+    if (unit == KL_COPY_EXCEL) { /* Its fractions of a day are exact only to the millisecond. */
+        return roundl((n - EXCEL_DAYS_TO_1970) * DAY_US / 1e3L) * 1e3L;
+    }
+    static const long double factors[] = {1e6L, 1e3L, 1, [4] = DAY_US}; /* by bit number, from KL_COPY_S on */
+    return roundl(unit == KL_COPY_NS || unit == 0 ? n / 1e3L : n * factors[__builtin_ctz(unit / KL_COPY_S)]);
+}
+
+static bool is_in_range(long double us) { return us >= DAYS_TO_YEAR_1 * DAY_US && us < DAYS_TO_YEAR_10000 * DAY_US; }
+
+enum kl_rc kl_copy__check_unit(const struct kl_copy_layout *l, struct kl_type type, unsigned unit,
+    const struct kl_copy_cell *cell, struct kl_err *err) {
     static const struct {
         long double below;
         const char *unit, *meaning;
@@ -187,38 +221,35 @@ enum kl_rc kl_copy__check_unit(
         {1e17L, "us", "microseconds since 1970"}, {INFINITY, "ns", "nanoseconds since 1970"}};
     long double n;
     struct kl_val v;
-    if (l->unit != KL_COPY_NO_UNIT || !parse_time_number(cell->text, &n) || is_own_number(l, type.id, cell, &v.i) ||
-        ((type.id == KL_T_DATE || !is_json_number(l, cell)) &&
-            kl_val_parse(type, cell->text, NULL, &v, NULL) == KL_OK)) { /* such as 20260131 */
+    if (!parse_time_number(cell->text, &n)) {
+        return KL_OK;
+    }
+
+    /* A unit that is too small moves every time close to 1970, and one that is too large moves it out of range. */
+    const long double us = to_microseconds(n, unit);
+    if (unit != 0 && is_in_range(us) && (n == 0 || unit >= KL_COPY_DAYS || fabsl(us) >= 365 * DAY_US)) {
+        return KL_OK;
+    }
+    bool needs_unit = !is_own_number(l, type.id, cell, &v.i) &&
+                      ((type.id != KL_T_DATE && is_json_number(l, cell)) ||
+                          kl_val_parse(type, cell->text, NULL, &v, NULL) != KL_OK); /* unlike 20260131 */
+    if (unit == 0 && !needs_unit) {
         return KL_OK;
     }
     size_t i = 0;
     while (i + 1 < KL_LEN(likely) && fabsl(n) >= likely[i].below) {
         i++;
     }
-    kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_DATETIME_FORMAT, "the time %.*s is a number without a unit",
-        KL_FMT(kl_utf8_cut(cell->text, 40)));
-    kl_err_hint(err, "If it is in %s, add --time-unit %s.", likely[i].meaning, likely[i].unit);
-    return KL_E_TYPE;
-}
-
-/* Appends the time that a number in a unit represents. Returns false if it is out of range. */
-static bool put_time(long double n, enum kl_copy_unit unit, struct kl_buf *out) {
-    static const long double microseconds[] = {
-        [KL_COPY_S] = 1e6L, [KL_COPY_MS] = 1e3L, [KL_COPY_US] = 1, [KL_COPY_DAYS] = 86400e6L};
-    long double us = 0;
-    if (unit == KL_COPY_EXCEL) { /* Its fractions of a day are exact only to the millisecond. */
-        us = roundl((n - EXCEL_DAYS_TO_1970) * 86400e3L) * 1e3L;
+    const char *problem = is_in_range(us) ? "is within a year of 1970 in its unit" : "is out of range for its unit";
+    kl_fail_state(err, KL_E_TYPE, unit == 0 ? KL_STATE_INVALID_DATETIME_FORMAT : KL_STATE_DATETIME_FIELD_OVERFLOW,
+        "the time %.*s %s", KL_FMT(kl_utf8_cut(cell->text, 40)), unit == 0 ? "is a number without a unit" : problem);
+    if (needs_unit) {
+        kl_err_hint(err, "If it is in %s, add --time-unit %s%s.", likely[i].meaning, unit != 0 ? "COLUMN=" : "",
+            likely[i].unit);
     } else {
-        us = roundl(unit == KL_COPY_NS ? n / 1e3L : n * microseconds[unit]);
+        kl_err_hint(err, "It needs no unit. Name only the other columns, with --time-unit COLUMN=UNIT.");
     }
-    if (!(fabsl(us) < 1e18L) || !kl_temporal_fits(KL_T_TIMESTAMP, (int64_t)us)) {
-        return false;
-    }
-    const struct kl_val v = kl_val_int(KL_T_TIMESTAMP, (int64_t)us);
-    kl_val_to_text(&v, out);
-    kl_buf_puts(out, unit == KL_COPY_EXCEL ? "" : "+00");
-    return true;
+    return KL_E_TYPE;
 }
 
 /* ---- all forms ---- */
@@ -245,10 +276,10 @@ bool kl_copy__rewrite(struct kl_slice text, unsigned form, struct kl_buf *out) {
     return rewrite_date(kl_slice_trim(kl_buf_view(&spaced)), form, out) && !out->failed;
 }
 
-struct kl_copy__readings kl_copy__read_forms(struct kl_slice text, unsigned forms) {
+struct kl_copy_readings kl_copy_read_forms(struct kl_slice text, unsigned forms) {
     char storage[2][KL_COPY__FORM_BYTES];
     struct kl_buf first = kl_buf_on(storage[0], sizeof(storage[0])), other = kl_buf_on(storage[1], sizeof(storage[1]));
-    struct kl_copy__readings ret = {.is_uniform = true};
+    struct kl_copy_readings ret = {.is_uniform = true};
     for (; forms != 0; forms &= forms - 1) {
         unsigned form = forms & -forms;
         struct kl_buf *out = ret.forms == 0 ? &first : &other;
@@ -282,7 +313,7 @@ static enum kl_rc put_in_form(const struct kl_copy_layout *l, uint8_t type, unsi
         return KL_OK;
     }
     kl_buf_clear(out);
-    const struct kl_copy__readings found = kl_copy__read_forms(text, kl_copy__forms_of(type));
+    const struct kl_copy_readings found = kl_copy_read_forms(text, kl_copy__forms_of(type));
     bool is_date = kl_type_is_point(type);
     if (found.forms == 0) {
         return KL_OK;
@@ -309,19 +340,19 @@ static enum kl_rc put_point(const struct kl_copy_layout *l, struct kl_type type,
     long double n;
     int64_t own;
     if (!parse_time_number(cell->text, &n)) {
-        return put_in_form(l, type.id, form, cell->text, out, err);
+        return put_in_form(l, type.id, form & KL_COPY_DATE_FORMS, cell->text, out, err);
     }
-    if (l->unit != KL_COPY_NO_UNIT) {
-        return put_time(n, l->unit, out)
-                   ? KL_OK
-                   : kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW,
-                         "the time %.*s is out of range for its unit", KL_FMT(kl_utf8_cut(cell->text, 40)));
-    }
-    if (is_own_number(l, type.id, cell, &own)) {
-        const struct kl_val v = kl_val_int(type.id, own);
+
+    /* A column with its own unit can have times around 1970, such as dates of birth. */
+    unsigned unit = (form & KL_COPY_UNITS ? form : l->form) & KL_COPY_UNITS & ~KL_COPY_NO_UNIT;
+    const long double us = to_microseconds(n, unit);
+    KL_TRY((form & unit) && is_in_range(us) ? KL_OK : kl_copy__check_unit(l, type, unit, cell, err));
+    if (unit != 0 || is_own_number(l, type.id, cell, &own)) {
+        const struct kl_val v = unit != 0 ? kl_val_int(KL_T_TIMESTAMP, (int64_t)us) : kl_val_int(type.id, own);
         kl_val_to_text(&v, out);
+        kl_buf_puts(out, unit == 0 || unit == KL_COPY_EXCEL ? "" : "+00");
     }
-    return kl_copy__check_unit(l, type, cell, err);
+    return KL_OK;
 }
 
 enum kl_rc kl_copy__standardize(const struct kl_copy_layout *l, struct kl_type type, unsigned form,
@@ -342,8 +373,15 @@ enum kl_rc kl_copy__standardize(const struct kl_copy_layout *l, struct kl_type t
         (memchr(text.ptr, '\xc2', text.len) != NULL || memchr(text.ptr, '\xe2', text.len) != NULL)) {
         put_spaced(text, &out);
     }
-    if (out.len > 0 && !out.failed && !kl_slice_eq(kl_buf_view(&out), text)) {
-        cell->text = kl_arena_dup(arena, kl_buf_view(&out));
+    char zoned_storage[KL_COPY__FORM_BYTES];
+    struct kl_buf zoned = kl_buf_on(zoned_storage, sizeof(zoned_storage));
+    struct kl_slice standard = out.len > 0 && !out.failed ? kl_buf_view(&out) : text;
+    if (kl_type_is_temporal(type.id)) {
+        put_iso_offset(standard, &zoned);
+        standard = zoned.len > 0 ? kl_buf_view(&zoned) : standard;
+    }
+    if (standard.ptr != text.ptr && !kl_slice_eq(standard, text)) {
+        cell->text = kl_arena_dup(arena, standard);
     }
     return cell->text.ptr != NULL ? KL_OK : kl_fail_memory(err);
 }

@@ -1,6 +1,7 @@
 /* Reads the rows of a file as its layout describes them. The server does this for COPY with LAYOUT. `kalam import` does
  * it too, to divide a file into requests, and usually needs only the text of each row. Any thread. */
 #include "copy/internal.h"
+#include "types/pg_type.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,7 +14,8 @@ static void apply_dialect(struct kl_copy_reader *r, const struct kl_copy_layout 
     r->format = l->format;
     r->delimiter = l->delimiter != '\0' ? l->delimiter : r->delimiter;
     r->null_text = l->null_text != NULL ? l->null_text : r->null_text;
-    r->has_loose_quotes = r->keeps_time_numbers = true;
+    r->has_loose_quotes = r->is_forgiving = true;
+    r->replaces_invalid = l->replaces_invalid;
     r->skips_spaces = l->skips_spaces;
     r->array = l->array != NULL && strcmp(l->array, ".") != 0 ? l->array : NULL;
     r->in->line_end = l->has_cr_lines ? '\r' : '\n';
@@ -61,11 +63,12 @@ enum kl_rc kl_copy_import_init(
     }
     for (const struct kl_copy_rule *rule = l->forms; rule != NULL; rule = rule->next) {
         size_t at = kl_copy_match_column(&index, kl_slice_str(rule->name), SIZE_MAX);
-        m->forms[KL_MIN(at, columns->n)] = rule->form;
+        m->forms[KL_MIN(at, columns->n)] |= rule->form;
     }
     for (size_t i = 0; i < columns->n; i++) {
         unsigned family = kl_copy__forms_of(columns->all[i].type.id);
-        m->forms[i] = (l->form & family ? l->form : m->forms[i]) & family;
+        unsigned form = (l->form & family ? l->form : m->forms[i]) & family, unit = m->forms[i] & KL_COPY_UNITS;
+        m->forms[i] = (form & -form) | (family == KL_COPY_DATE_FORMS ? unit & -unit : 0); /* one of each */
     }
     return count_fields(m, err);
 }
@@ -122,6 +125,28 @@ static const char *select_fields(struct kl_copy_import *m) {
     return NULL;
 }
 
+/* Returns true if a record of a TSV file has several lines, each of which has the fields of a row. Many programs write
+ * TSV without quoting, so the quotes that join such lines may be text. */
+static bool is_joined(const struct kl_copy_import *m, struct kl_slice record) {
+    const char line_end = m->reader->in->line_end;
+    if (m->layout->format != KL_COPY_TSV || m->reader->delimiter != '\t' || m->n_needed < 2 || record.len == 0 ||
+        memchr(record.ptr, line_end, record.len) == NULL) {
+        return false;
+    }
+    for (size_t i = 0, start = 0, n_fields = 1; i <= record.len; i++) {
+        if (i < record.len && record.ptr[i] != line_end) {
+            n_fields += record.ptr[i] == '\t';
+        } else if ((n_fields < m->n_needed || n_fields > m->n_fields) &&
+                   kl_slice_trim(kl_slice(record.ptr + start, i - start)).len > 0) {
+            return false;
+        } else {
+            start = i + 1;
+            n_fields = 1;
+        }
+    }
+    return true;
+}
+
 /* Reads the next record of a CSV or TSV file that is not skipped as empty. */
 static enum kl_rc next_record(struct kl_copy_import *m, struct kl_copy_row *ret, struct kl_err *err) {
     struct kl_copy_reader *r = m->reader;
@@ -136,21 +161,30 @@ static enum kl_rc next_record(struct kl_copy_import *m, struct kl_copy_row *ret,
             break;
         }
     }
+    m->is_joined = is_joined(m, ret->raw);
+    ret->fault = m->is_joined ? "each line of a quoted field is a full row, so the quotes may be text" : ret->fault;
     ret->fault = ret->fault != NULL || r->raw_only ? ret->fault : select_fields(m);
     return KL_OK;
 }
 
-/* Rewrites the dates and numbers of a row, or sets its fault. */
+/* Rewrites the values of a row so that their types can parse them, or sets its fault. */
 static void standardize_row(struct kl_copy_import *m, struct kl_copy_row *row) {
     struct kl_copy_reader *r = m->reader;
     struct kl_err err;
+    bool has_nul = row->raw.len > 0 && memchr(row->raw.ptr, '\0', row->raw.len) != NULL;
     for (size_t i = 0; row->fault == NULL && i < r->names->n; i++) {
         const struct kl_copy_column *c = &r->names->all[i];
         struct kl_copy_cell *cell = &row->cells[i];
-        if (c->type.id == KL_T_TEXT || cell->kind == KL_COPY_NULL || cell->kind == KL_COPY_ABSENT) {
+        if ((c->type.id == KL_T_TEXT && !has_nul) || cell->kind == KL_COPY_NULL || cell->kind == KL_COPY_ABSENT) {
             continue;
         }
-        if (kl_copy__standardize(m->layout, c->type, m->forms[i], &r->arena, cell, &err) != KL_OK) {
+        bool is_jsonb = c->type.id == KL_T_JSON && kl_pg_type_id(c->type) == KL_PG_JSONB;
+        if (cell->kind == KL_COPY_QUOTED && cell->text.len == 0 &&
+            kl_val_parse(c->type, cell->text, &r->arena, &(struct kl_val){0}, NULL) != KL_OK) {
+            cell->kind = KL_COPY_NULL; /* a program that quotes every field writes "" for a missing value */
+        } else if (((has_nul || is_jsonb || (c->type.id == KL_T_JSON && r->replaces_invalid)) &&
+                       kl_copy__replace_invalid(r, c->type.id == KL_T_JSON, &cell->text, &err) != KL_OK) ||
+                   kl_copy__standardize(m->layout, c->type, m->forms[i], &r->arena, cell, &err) != KL_OK) {
             row->fault = kl_copy__value_fault(r, c->name, &err);
             row->fault_state = err.state;
         } else if (m->layout->is_exact && c->type.id != KL_T_BIGINT && !kl_copy__keeps_digits(c->type.id, cell->text)) {

@@ -15,18 +15,24 @@
 
 /* ---- layouts (layout.c) ---- */
 
-/* The ways to write a date or a number. */
+/* The ways to write a date or a number, and the units of a number that is a date or timestamp. */
 enum kl_copy_form {
     KL_COPY_DMY = 1,
     KL_COPY_MDY = 2,
     KL_COPY_YMD = 4,
     KL_COPY_POINT = 8,
     KL_COPY_COMMA = 16,
+    KL_COPY_S = 32,
+    KL_COPY_MS = 64,
+    KL_COPY_US = 128,
+    KL_COPY_NS = 256,
+    KL_COPY_DAYS = 512,
+    KL_COPY_EXCEL = 1024,
+    KL_COPY_NO_UNIT = 2048, /* exempts a column from the unit of all columns */
+    KL_COPY_UNITS = KL_COPY_S | KL_COPY_MS | KL_COPY_US | KL_COPY_NS | KL_COPY_DAYS | KL_COPY_EXCEL | KL_COPY_NO_UNIT,
     KL_COPY_DATE_FORMS = KL_COPY_DMY | KL_COPY_MDY | KL_COPY_YMD,
     KL_COPY_NUMBER_FORMS = KL_COPY_POINT | KL_COPY_COMMA,
 };
-/* The unit of a number that is a date or timestamp. */
-enum kl_copy_unit { KL_COPY_NO_UNIT, KL_COPY_S, KL_COPY_MS, KL_COPY_US, KL_COPY_NS, KL_COPY_DAYS, KL_COPY_EXCEL };
 enum kl_copy_empty_rows { KL_COPY_EMPTY_UNSET, KL_COPY_EMPTY_KEEP, KL_COPY_EMPTY_SKIP };
 /* The roles of the fields of a CSV file. A blank field has no name, and must have no value. */
 enum { KL_COPY_FIELD_COLUMN = 'c', KL_COPY_FIELD_SKIPPED = 's', KL_COPY_FIELD_BLANK = 'b' };
@@ -36,7 +42,7 @@ struct kl_copy_rule {
     struct kl_copy_rule *next;
     const char *name;
     const char *target; /* for a name in the file: its column in the table, or NULL if it is skipped */
-    unsigned form;      /* for a column of the table: its enum kl_copy_form */
+    unsigned form;      /* for a column of the table: one enum kl_copy_form */
 };
 
 /* Describes how to read a file. A zeroed layout has no options. Strings and rules are borrowed from an arena. */
@@ -48,14 +54,14 @@ struct kl_copy_layout {
     const char *null_text, *encoding, *array;
     unsigned skip_lines; /* the number of lines above the header */
     enum kl_copy_empty_rows empty_rows;
-    unsigned form; /* the forms of all columns: at most one for dates, and one for numbers */
-    enum kl_copy_unit unit;
+    unsigned form;                /* the forms of all columns: at most one each for dates, numbers and units */
     struct kl_copy_rule *aliases; /* renamed and skipped columns */
     bool skips_unknown;
-    bool is_exact; /* a row is rejected if its column would round one of its values */
+    bool is_exact;              /* a row is rejected if its column would round one of its values */
+    bool replaces_invalid;      /* U+FFFD replaces U+0000 and unpaired surrogates */
+    struct kl_copy_rule *forms; /* the forms and units of single columns */
     /* The survey sets these. */
-    struct kl_copy_rule *forms; /* the forms of single columns */
-    const char *fields;         /* the role of each field of a CSV file */
+    const char *fields; /* the role of each field of a CSV file */
     bool skips_spaces, has_cr_lines;
     bool is_localized; /* a spreadsheet may have written the numbers in the form of its country */
     bool
@@ -75,6 +81,16 @@ const char *kl_copy_format_name(enum kl_copy_format format);
 bool kl_copy_format_of(struct kl_slice name, enum kl_copy_format *ret);
 /* Works like kl_copy_format_of for a file to import, which can also be a .txt file with a header. */
 bool kl_copy_source_format(struct kl_slice name, bool no_header, enum kl_copy_format *ret);
+
+/* ---- dates and numbers (forms.c) ---- */
+
+/* The forms in which a value is valid, and whether it has the same meaning in all of them. */
+struct kl_copy_readings {
+    unsigned forms;
+    bool is_uniform;
+};
+/* Returns the readings of a value in some of KL_COPY_DATE_FORMS and KL_COPY_NUMBER_FORMS. */
+struct kl_copy_readings kl_copy_read_forms(struct kl_slice text, unsigned forms);
 
 /* ---- surveys (survey.c) ---- */
 
@@ -129,9 +145,10 @@ enum kl_rc kl_copy_inspect(struct kl_slice start, struct kl_slice request, struc
 struct kl_copy_import {
     struct kl_copy_reader *reader;
     const struct kl_copy_layout *layout;
-    unsigned *forms;           /* for each column, its form, or 0 if that is unknown */
+    unsigned *forms;           /* for each column, its form if that is known, and its own unit */
     size_t n_fields, n_needed; /* a row may omit the blank fields after the first n_needed */
     bool needs_header;
+    bool is_joined;   /* the current record may be several rows of a TSV file, which two stray quotes have joined */
     uint64_t n_empty; /* the number of empty rows that were skipped */
 };
 /* Configures a reader, whose `names` are the columns to write, for a layout. Both must outlive the import. Fails if the

@@ -13,6 +13,7 @@ bool kl_copy__decode_end(struct kl_copy_input *in);
 void kl_copy__decoder_free(struct kl_copy_decoder *d);
 
 /* ---- columns.c ---- */
+#define KL_COPY__NAME_BYTES 63 /* the length to which the server truncates the name of a column */
 /* Looks up a name, or else its form as a column name, in a map whose values are indexes plus 1. Returns the index, or
  * SIZE_MAX. */
 size_t kl_copy__match_alias(const struct kl_map *aliases, struct kl_slice name);
@@ -60,27 +61,24 @@ size_t kl_copy__json_length(struct kl_slice text);
  * none. */
 bool kl_copy__json_find_array(struct kl_slice object, struct kl_buf *path);
 
+/* Replaces each U+0000 with U+FFFD, or fails if the reader's options do not allow that. In JSON text, does the same for
+ * the escapes of U+0000 and of unpaired surrogates. A changed text is in the reader's arena. */
+enum kl_rc kl_copy__replace_invalid(struct kl_copy_reader *r, bool is_json, struct kl_slice *text, struct kl_err *err);
+
 /* ---- forms.c ---- */
 #define KL_COPY__FORM_BYTES 320 /* a longer value is not rewritten */
-/* The forms in which a value is valid, and whether it has the same meaning in all of them. */
-struct kl_copy__readings {
-    unsigned forms;
-    bool is_uniform;
-};
 /* Appends a date or number in the standard form. Returns false if it is not valid in `form`, which has one bit. */
 bool kl_copy__rewrite(struct kl_slice text, unsigned form, struct kl_buf *out);
-/* Returns the readings of a value in some of KL_COPY_DATE_FORMS, or in some of KL_COPY_NUMBER_FORMS. */
-struct kl_copy__readings kl_copy__read_forms(struct kl_slice text, unsigned forms);
 /* Returns the forms that the values of a type can have, or 0. */
 unsigned kl_copy__forms_of(uint8_t type);
 /* Returns true if an ambiguous number such as 1.234 has a decimal point, as it does in the files of `kalam export`. */
 bool kl_copy__implies_point(const struct kl_copy_layout *l, uint8_t type, struct kl_slice text);
 /* Fails with the error for a value that has several readings in `forms`. */
 kl_failure kl_copy__fail_ambiguous(struct kl_slice text, unsigned forms, struct kl_err *err);
-/* Fails if a value for a date or timestamp is a number whose unit is unknown. */
-enum kl_rc kl_copy__check_unit(
-    const struct kl_copy_layout *l, struct kl_type type, const struct kl_copy_cell *cell, struct kl_err *err);
-/* Rewrites a cell so that the parser of its type accepts it. `form` is the form of its column, or 0 if that is unknown.
+/* Fails if a value for a date or timestamp is a number that is not a plausible time in `unit`, which may be 0. */
+enum kl_rc kl_copy__check_unit(const struct kl_copy_layout *l, struct kl_type type, unsigned unit,
+    const struct kl_copy_cell *cell, struct kl_err *err);
+/* Rewrites a cell so that the parser of its type accepts it. `form` is its column's entry of kl_copy_import.forms.
  * Fails if the value is ambiguous, or has another form. */
 enum kl_rc kl_copy__standardize(const struct kl_copy_layout *l, struct kl_type type, unsigned form,
     struct kl_arena *arena, struct kl_copy_cell *cell, struct kl_err *err);
@@ -113,9 +111,11 @@ struct kl_copy_evidence {
     /* For a new column, its type if the values are unchanged, are dates, or have a decimal point or comma. */
     struct kl_type as_is, as_date, as_point, as_comma;
     bool has_decimal_comma;
-    struct kl_copy__example unitless; /* the first number for a date or timestamp that needs a unit */
-    bool has_time;                    /* some value for a date or timestamp needs no unit */
-    unsigned form;                    /* the decision, or 0 */
+    struct kl_copy__example implausible; /* the first number that is not a plausible time in the column's unit */
+    bool has_time;                       /* some value is a plausible time */
+    bool needs_unit;                     /* some number is not a time without a unit */
+    unsigned unit;                       /* the unit of this column alone, or 0 */
+    unsigned form;                       /* the decision, or 0 */
 };
 /* Records the value of column i in a row of the sample. */
 void kl_copy__observe(

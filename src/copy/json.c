@@ -38,9 +38,83 @@ static struct kl_slice number_to_text(struct kl_slice value, struct kl_type type
     return copy;
 }
 
+/* Returns the code of the escape \uXXXX at the start of a text, or -1. */
+static int escaped_code(struct kl_slice text) {
+    int code = text.len >= 6 && text.ptr[0] == '\\' && text.ptr[1] == 'u' ? 0 : -1;
+    for (size_t i = 2; code >= 0 && i < 6; i++) {
+        int digit = kl_hex_value(text.ptr[i]);
+        code = digit >= 0 ? code << 4 | digit : -1;
+    }
+    return code;
+}
+
+enum kl_rc kl_copy__replace_invalid(struct kl_copy_reader *r, bool is_json, struct kl_slice *text, struct kl_err *err) {
+    struct kl_buf out = {0};
+    size_t copied = 0;
+    for (size_t i = 0, n; i < text->len; i += n) {
+        int code = text->ptr[i] == '\0' ? 0 : -1;
+        n = 1;
+        if (is_json && text->ptr[i] == '\\') {
+            code = escaped_code(kl_slice_from(*text, i));
+            n = code >= 0 ? 6 : 2;
+        }
+        if ((code & ~0x3ff) == 0xd800 && (escaped_code(kl_slice_from(*text, i + n)) & ~0x3ff) == 0xdc00) {
+            n += 6;
+        } else if (code == 0 || (code & ~0x7ff) == 0xd800) {
+            if (!r->replaces_invalid) {
+                kl_fail_state(err, KL_E_TYPE, KL_STATE_UNTRANSLATABLE_CHARACTER, "text cannot contain %s",
+                    code == 0 ? "U+0000" : "an unpaired surrogate, such as half an emoji");
+                kl_err_hint(err, "Add --replace-invalid to replace such characters with U+FFFD.");
+                return KL_E_TYPE;
+            }
+            kl_buf_append(&out, text->ptr + copied, i - copied);
+            kl_buf_puts(&out, "\ufffd");
+            copied = i + n;
+        }
+    }
+    if (copied > 0) {
+        kl_buf_slice(&out, kl_slice_from(*text, copied));
+        *text = out.failed ? KL_SLICE_NONE : kl_arena_dup(&r->arena, kl_buf_view(&out));
+        kl_buf_deinit(&out);
+    }
+    return copied == 0 || text->ptr != NULL ? KL_OK : kl_fail_memory(err);
+}
+
+/* Returns the value within a wrapper of MongoDB's Extended JSON, such as {"$oid":"…"}, or else `value` itself. */
+static struct kl_slice unwrap(struct kl_slice value, struct kl_arena *arena, int depth) {
+    struct kl_json_walk w;
+    struct kl_slice key, inner;
+    if (depth > 1 || !kl_json_walk(&w, value, true) || !kl_json_next(&w, &key, &inner) ||
+        kl_json_next(&w, &key, &(struct kl_slice){0})) {
+        return value;
+    }
+    if (kl_slice_starts_with(key, KL_S("\"$number")) && kl_json_kind(inner) == KL_JSON_STRING) {
+        const struct kl_slice digits = kl_slice(inner.ptr + 1, inner.len - 2);
+        return kl_json_kind(digits) == KL_JSON_NUMBER && kl_json_valid(digits) ? digits : inner; /* such as "NaN" */
+    }
+    if (!kl_json_string_is(key, KL_S("$date"))) {
+        return kl_json_string_is(key, KL_S("$oid")) || kl_json_string_is(key, KL_S("$uuid")) ? inner : value;
+    }
+    int64_t us;
+    if (!kl_parse_i64(unwrap(inner, arena, depth + 1), &us) || __builtin_mul_overflow(us, 1000, &us) ||
+        !kl_temporal_fits(KL_T_DATETIME, us)) {
+        return kl_json_kind(inner) == KL_JSON_STRING ? inner : value;
+    }
+    char storage[64];
+    struct kl_buf time = kl_buf_on(storage, sizeof(storage));
+    const struct kl_val v = kl_val_int(KL_T_DATETIME, us);
+    kl_val_to_text(&v, &time);
+    const char *quoted = kl_arena_printf(arena, "\"%.*s\"", KL_FMT(kl_buf_view(&time)));
+    return quoted != NULL ? kl_slice_str(quoted) : KL_SLICE_NONE;
+}
+
 /* Converts a JSON value to a cell for a column of the given type. */
 static enum kl_rc convert_value(struct kl_copy_reader *r, struct kl_type type, struct kl_slice value,
     struct kl_copy_cell *ret, struct kl_err *err) {
+    if (r->is_forgiving && type.id != KL_T_JSON && value.ptr[0] == '{') {
+        value = unwrap(value, &r->arena, 0);
+        KL_TRY_ALLOC(value.ptr != NULL, err);
+    }
     enum kl_json_kind kind = kl_json_kind(value);
     *ret = (struct kl_copy_cell){KL_COPY_PLAIN, value};
     if (kind == KL_JSON_NULL) {
@@ -49,11 +123,15 @@ static enum kl_rc convert_value(struct kl_copy_reader *r, struct kl_type type, s
         ret->kind = KL_COPY_QUOTED;
     } else if (kind == KL_JSON_STRING) {
         ret->kind = KL_COPY_QUOTED;
+        enum kl_rc rc = kl_json_unquote(value, &r->arena, &ret->text, err);
+        if (rc == KL_OK || !r->is_forgiving) {
+            return rc;
+        }
+        KL_TRY(kl_copy__replace_invalid(r, true, &value, err));
         return kl_json_unquote(value, &r->arena, &ret->text, err);
     } else if (type.id == KL_T_BYTES && (kind == KL_JSON_ARRAY || kind == KL_JSON_OBJECT)) {
         return convert_bytes(value, &r->arena, &ret->text, err);
-    } else if (kind == KL_JSON_ARRAY ||
-               (kind == KL_JSON_NUMBER && !(r->keeps_time_numbers && kl_type_is_point(type.id)))) {
+    } else if (kind == KL_JSON_ARRAY || (kind == KL_JSON_NUMBER && !(r->is_forgiving && kl_type_is_point(type.id)))) {
         KL_TRY(kl_timestamp_check_json(type, value, err));
         ret->text = number_to_text(value, type, &r->arena);
     }

@@ -4,11 +4,12 @@
 #include "copy/internal.h"
 
 #define SKIP_LINES_MAX 1000000
+#define UNIT_NAMES "s, ms, us, ns, days or excel"
 
 /* Each list is indexed by its enum, or by the bit number of a form. */
 static const char *const formats[] = {"csv", "tsv", "json", "jsonl", "parquet", "text", NULL};
-static const char *const forms[] = {"dmy", "mdy", "ymd", "point", "comma", NULL};
-static const char *const units[] = {"", "s", "ms", "us", "ns", "days", "excel", NULL};
+static const char *const forms[] = {
+    "dmy", "mdy", "ymd", "point", "comma", "s", "ms", "us", "ns", "days", "excel", "none", NULL};
 static const char *const empty_rows[] = {"", "keep", "skip", NULL};
 
 /* The options without a value. */
@@ -16,6 +17,7 @@ static const struct {
     const char *name;
     size_t offset;
 } flags[] = {{"no-header", offsetof(struct kl_copy_layout, no_header)},
+    {"replace-invalid", offsetof(struct kl_copy_layout, replaces_invalid)},
     {"exact", offsetof(struct kl_copy_layout, is_exact)}, {"localized", offsetof(struct kl_copy_layout, is_localized)},
     {"spaces", offsetof(struct kl_copy_layout, skips_spaces)},
     {"cr-lines", offsetof(struct kl_copy_layout, has_cr_lines)}, {"split", offsetof(struct kl_copy_layout, is_split)}};
@@ -62,18 +64,20 @@ static enum kl_rc fail_value(const char *name, const char *expected, const char 
         KL_FMT(kl_utf8_cut(kl_slice_str(value), 100)));
 }
 
-/* Adds the rule for an option `rename`, `skip-column` or `form`. Modifies `value`, and keeps pointers into it. */
+/* Adds the rule for an option `rename`, `skip-column`, `form` or `time-unit`. Modifies `value`, and keeps
+ * pointers into it. */
 static enum kl_rc add_rule(
     struct kl_copy_layout *l, const char *name, char *value, struct kl_arena *arena, struct kl_err *err) {
     struct kl_copy_rule *rule = KL_ARENA_NEW(arena, struct kl_copy_rule);
     KL_TRY_ALLOC(rule != NULL, err);
     rule->name = value;
-    bool is_form = strcmp(name, "form") == 0;
+    bool is_unit = strcmp(name, "time-unit") == 0, is_form = is_unit || strcmp(name, "form") == 0;
     if (strcmp(name, "skip-column") != 0) {
         char *sign = strrchr(value, '=');
         int form = is_form && sign != NULL ? find_word(forms, kl_slice_str(sign + 1)) : 0;
-        if (sign == NULL || sign[1] == '\0' || form < 0) {
-            return fail_value(name, is_form ? "COLUMN=FORM" : "NAME=COLUMN", value, err);
+        if (sign == NULL || sign[1] == '\0' || form < 0 || (is_unit && !((1u << form) & KL_COPY_UNITS))) {
+            const char *syntax = is_form ? "COLUMN=FORM" : "NAME=COLUMN";
+            return fail_value(name, is_unit ? "COLUMN=UNIT, with " UNIT_NAMES : syntax, value, err);
         }
         *sign = '\0';
         rule->target = sign + 1;
@@ -88,17 +92,18 @@ static enum kl_rc add_rule(
 /* Sets an option whose value is a word from a list. Returns KL_E_NOT_FOUND for any other option. */
 static enum kl_rc set_choice(struct kl_copy_layout *l, const char *name, const char *value, struct kl_err *err) {
     const struct kl_slice word = kl_slice_str(value);
-    bool is_date = strcmp(name, "date-order") == 0;
-    if (is_date || strcmp(name, "decimal") == 0) {
-        unsigned family = is_date ? KL_COPY_DATE_FORMS : KL_COPY_NUMBER_FORMS;
-        int at = find_word(forms, word);
-        unsigned form = at >= 0 ? (1u << at) & family : 0;
-        l->form = (l->form & ~family) | form;
-        return form != 0 ? KL_OK : fail_value(name, is_date ? "dmy, mdy or ymd" : "point or comma", value, err);
-    }
-    if (strcmp(name, "time-unit") == 0) {
-        l->unit = (enum kl_copy_unit)KL_MAX(find_word(units, word), 0);
-        return l->unit != KL_COPY_NO_UNIT ? KL_OK : fail_value(name, "s, ms, us, ns, days or excel", value, err);
+    static const struct {
+        const char *name, *choices;
+        unsigned family;
+    } families[] = {{"date-order", "dmy, mdy or ymd", KL_COPY_DATE_FORMS},
+        {"decimal", "point or comma", KL_COPY_NUMBER_FORMS}, {"time-unit", UNIT_NAMES, KL_COPY_UNITS}};
+    for (size_t i = 0; i < KL_LEN(families); i++) {
+        if (strcmp(name, families[i].name) == 0) {
+            int at = find_word(forms, word);
+            unsigned form = at >= 0 ? (1u << at) & families[i].family & ~KL_COPY_NO_UNIT : 0;
+            l->form = (l->form & ~families[i].family) | form;
+            return form != 0 ? KL_OK : fail_value(name, families[i].choices, value, err);
+        }
     }
     if (strcmp(name, "empty-rows") == 0) {
         l->empty_rows = (enum kl_copy_empty_rows)KL_MAX(find_word(empty_rows, word), 0);
@@ -157,7 +162,8 @@ enum kl_rc kl_copy_layout_set(
         l->skips_unknown = true;
         return KL_OK;
     }
-    if (strcmp(option, "skip-column") == 0 || strcmp(option, "rename") == 0 || strcmp(option, "form") == 0) {
+    if (strcmp(option, "skip-column") == 0 || strcmp(option, "rename") == 0 || strcmp(option, "form") == 0 ||
+        (strcmp(option, "time-unit") == 0 && strchr(text, '=') != NULL)) {
         return add_rule(l, option, text, arena, err);
     }
     enum kl_rc rc = set_choice(l, option, text, err);
@@ -233,7 +239,7 @@ void kl_copy_layout_encode(const struct kl_copy_layout *l, struct kl_buf *out) {
     put_member(out, "empty-rows", l->empty_rows != KL_COPY_EMPTY_UNSET ? empty_rows[l->empty_rows] : NULL);
     put_member(out, "date-order", form_name(l->form & KL_COPY_DATE_FORMS));
     put_member(out, "decimal", form_name(l->form & KL_COPY_NUMBER_FORMS));
-    put_member(out, "time-unit", l->unit != KL_COPY_NO_UNIT ? units[l->unit] : NULL);
+    put_member(out, "time-unit", form_name(l->form & KL_COPY_UNITS));
     put_member(out, "fields", l->fields);
     put_rules(out, "rename", l->aliases);
     put_rules(out, "skip-column", &(struct kl_copy_rule){l->aliases, "*", l->skips_unknown ? NULL : "", 0});

@@ -47,7 +47,7 @@ static void add_column(struct kl_copy_survey *s, const struct kl_copy_column *c)
 }
 
 /* Copies the table's columns, or only the listed ones, and indexes the options. Idempotent. */
-static void begin(struct kl_copy_survey *s) {
+static enum kl_rc begin(struct kl_copy_survey *s, struct kl_err *err) {
     if (s->table != NULL && s->columns.n == 0) {
         kl_auto_map listed = {0};
         kl_copy_index_columns(has_list(s) ? s->listed : s->table, &listed);
@@ -61,6 +61,26 @@ static void begin(struct kl_copy_survey *s) {
     for (const struct kl_copy_rule *rule = s->options->aliases; rule != NULL; rule = rule->next) {
         kl_map_put(&s->aliases, kl_slice_str(rule->name), (void *)((size_t)rule + 1));
     }
+    bool has_unit = s->options->form & KL_COPY_UNITS;
+    for (const struct kl_copy_rule *rule = s->options->forms; rule != NULL; rule = rule->next) {
+        has_unit |= (rule->form & KL_COPY_UNITS) != 0;
+        if (s->table == NULL || !(rule->form & KL_COPY_UNITS)) {
+            continue;
+        }
+        size_t at = kl_copy_match_column(&s->index, kl_slice_str(rule->name), SIZE_MAX);
+        if (at == SIZE_MAX || !kl_type_is_point(s->columns.all[at].type.id)) {
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "--time-unit names \"%.*s\", which is not a date or timestamp column",
+                KL_FMT(kl_utf8_cut(kl_slice_str(rule->name), 100)));
+        }
+        s->evidence[at].unit = s->evidence[at].unit != 0 ? s->evidence[at].unit : rule->form;
+    }
+    if (s->table == NULL && has_unit) {
+        kl_fail(err, KL_E_INVALID_INPUT, "--time-unit requires an existing table, because any number could be a time");
+        kl_err_hint(err, "Create the table first, with the type DATE or TIMESTAMP for the times.");
+        return KL_E_INVALID_INPUT;
+    }
+    return KL_OK;
 }
 
 /* Returns the option that renames or skips a name, or NULL. A field of a CSV file can also be called column_N. */
@@ -86,12 +106,41 @@ static enum kl_rc fail_unknown(
     return KL_E_INVALID_INPUT;
 }
 
+/* Prepends a copy of a rule to a list. */
+static enum kl_rc add_rule(
+    struct kl_copy_survey *s, struct kl_copy_rule rule, struct kl_copy_rule **list, struct kl_err *err) {
+    struct kl_copy_rule *copy = KL_ARENA_NEW(s->arena, struct kl_copy_rule);
+    rule.name = kl_arena_printf(s->arena, "%s", rule.name);
+    KL_TRY_ALLOC(copy != NULL && rule.name != NULL, err);
+    rule.next = *list;
+    *copy = rule;
+    *list = copy;
+    return KL_OK;
+}
+
+/* A field of a header, or a key of an object. */
+struct field {
+    struct kl_copy_column column;
+    size_t position;
+    const struct kl_map *siblings;    /* maps the names in the file to their positions plus 1 */
+    const struct kl_copy_cell *cells; /* for JSON, the object in which the key first occurs */
+};
+
+/* Returns true if another field has exactly the name of the column, as "id" does in an object that also has "_id". */
+static bool has_rival(
+    const struct kl_copy_survey *s, const struct kl_copy_source *f, const struct field *field, const char *column) {
+    size_t at = (size_t)kl_map_get(field->siblings, kl_slice_str(column)) - 1;
+    return at != SIZE_MAX && strcmp(field->column.name, column) != 0 && field->column.name[0] != '\0' &&
+           (field->cells == NULL || field->cells[at].kind != KL_COPY_ABSENT) &&
+           find_alias(s, f, kl_slice_str(column), at) == NULL;
+}
+
 /* Sets *ret to the index of the column for a name of the file, or to SKIPPED. Adds the column if the table is new. */
-static enum kl_rc find_target(struct kl_copy_survey *s, const struct kl_copy_source *f,
-    const struct kl_copy_column *field, size_t position, size_t *ret, struct kl_err *err) {
-    const struct kl_copy_rule *alias = find_alias(s, f, kl_slice_str(field->name), position);
-    const struct kl_slice name = kl_slice_str(alias != NULL ? alias->target : field->name);
-    kl_autofree char *plain = kl_copy_column_name(name, position);
+static enum kl_rc find_target(
+    struct kl_copy_survey *s, struct kl_copy_source *f, const struct field *field, size_t *ret, struct kl_err *err) {
+    const struct kl_copy_rule *alias = find_alias(s, f, kl_slice_str(field->column.name), field->position);
+    const struct kl_slice name = kl_slice_str(alias != NULL ? alias->target : field->column.name);
+    kl_autofree char *plain = kl_copy_column_name(name, field->position);
     *ret = SKIPPED;
     if (alias != NULL) {
         kl_map_put(&s->used_aliases, kl_slice_str(alias->name), s);
@@ -99,14 +148,27 @@ static enum kl_rc find_target(struct kl_copy_survey *s, const struct kl_copy_sou
     if (alias != NULL && alias->target == NULL) {
         return KL_OK;
     }
+    if (s->table == NULL && alias == NULL && has_rival(s, f, field, plain)) {
+        free(plain);
+        plain = kl_xprintf("%.*s", KL_FMT(kl_utf8_cut(name, KL_COPY__NAME_BYTES)));
+    }
     if (s->table == NULL && kl_map_get(&s->index, kl_slice_str(plain)) == NULL) {
         if (s->columns.n == NEW_COLUMNS_MAX) {
             return kl_fail(err, KL_E_TOO_LARGE, "%s has more than %d columns", f->name, NEW_COLUMNS_MAX);
         }
-        add_column(s, &(struct kl_copy_column){.name = plain, .type = field->type});
+        add_column(s, &(struct kl_copy_column){.name = plain, .type = field->column.type});
         kl_map_put(&s->index, kl_slice_str(plain), (void *)s->columns.n);
     }
-    *ret = kl_copy_match_column(&s->index, s->table == NULL ? kl_slice_str(plain) : name, position);
+    *ret = kl_copy_match_column(&s->index, s->table == NULL ? kl_slice_str(plain) : name, field->position);
+    if (*ret != SKIPPED && s->options->skips_unknown && alias == NULL &&
+        has_rival(s, f, field, s->columns.all[*ret].name)) {
+        /* The first rule keeps the second from also matching the exact name. */
+        const char *exact = kl_arena_printf(s->arena, "%s", s->columns.all[*ret].name);
+        KL_TRY_ALLOC(exact != NULL, err);
+        KL_TRY(add_rule(s, (struct kl_copy_rule){.name = exact, .target = exact}, &f->layout.aliases, err));
+        KL_TRY(add_rule(s, (struct kl_copy_rule){.name = field->column.name}, &f->layout.aliases, err));
+        *ret = SKIPPED;
+    }
     if (*ret == SKIPPED && !(s->options->skips_unknown && alias == NULL)) {
         return fail_unknown(s, f, name.len > 0 ? name : kl_slice_str(plain), err);
     }
@@ -137,13 +199,17 @@ static enum kl_rc map_fields(
             s->listed->n);
     }
 
+    kl_auto_map siblings = {0};
+    for (size_t i = 0; !has_list(s) && i < names->n; i++) {
+        kl_map_put(&siblings, kl_slice_str(names->all[i].name), (void *)(i + 1));
+    }
     for (size_t i = 0, position = 0, at; i < n; i++) {
         if (fields[i] == KL_COPY_FIELD_BLANK) {
             continue;
         }
-        struct kl_copy_column field = names->all[i];
-        field.name = has_list(s) ? s->listed->all[position++].name : field.name;
-        KL_TRY(find_target(s, f, &field, i, &at, err));
+        struct field field = {.column = names->all[i], .position = i, .siblings = &siblings};
+        field.column.name = has_list(s) ? s->listed->all[position++].name : field.column.name;
+        KL_TRY(find_target(s, f, &field, &at, err));
         if (at == SKIPPED) {
             fields[i] = KL_COPY_FIELD_SKIPPED;
         } else if (is_taken[at]) {
@@ -203,6 +269,11 @@ static enum kl_rc read_fields(struct kl_copy_survey *s, const struct kl_copy_sou
         }
         has_empty |= row.fault == NULL && kl_copy__is_empty(&r, row.raw, false);
         rc = kl_steps_charge(s->steps, (f->n_targets + 1) * STEPS_PER_CELL, err);
+        if (m.is_joined) {
+            rc = kl_fail(err, KL_E_INVALID_INPUT, "%s:%llu: %s", f->name, (unsigned long long)row.line, row.fault);
+            kl_err_hint(err, "If they enclose one value, add --format csv --delimiter '\\t'. If they are text, use "
+                             "\\copy with FORMAT text and HEADER, which reads a backslash as an escape.");
+        }
     }
     if (has_empty && s->options->empty_rows == KL_COPY_EMPTY_UNSET && f->layout.format != KL_COPY_TEXT) {
         kl_copy__note(s, "%s: rows without values are imported; --empty-rows skip omits them", f->name);
@@ -308,7 +379,8 @@ static enum kl_rc add_objects(struct kl_copy_survey *s, struct kl_copy_source *f
         }
         for (; rc == KL_OK && n_mapped < keys.n; n_mapped++) {
             s->has_keys = true;
-            rc = find_target(s, f, &keys.all[n_mapped], n_mapped, &targets[n_mapped], err);
+            const struct field key = {keys.all[n_mapped], n_mapped, &r.column_index, row.cells};
+            rc = find_target(s, f, &key, &targets[n_mapped], err);
         }
         for (size_t i = 0; rc == KL_OK && row.fault == NULL && i < keys.n; i++) {
             if (targets[i] != SKIPPED) {
@@ -374,7 +446,7 @@ static enum kl_rc check_text(struct kl_copy_source *f, struct kl_err *err) {
 }
 
 enum kl_rc kl_copy_survey_add(struct kl_copy_survey *s, struct kl_copy_source *f, struct kl_err *err) {
-    begin(s);
+    KL_TRY(begin(s, err));
     f->layout.forms = NULL;
     f->layout.fields = NULL;
     f->layout.skips_spaces = f->layout.is_localized = f->layout.is_split = false;
@@ -389,7 +461,7 @@ enum kl_rc kl_copy_survey_add(struct kl_copy_survey *s, struct kl_copy_source *f
             .no_header = true,
             .empty_rows = KL_COPY_EMPTY_KEEP,
             .form = f->layout.form | (f->layout.form & KL_COPY_NUMBER_FORMS ? 0 : KL_COPY_POINT),
-            .unit = f->layout.unit,
+            .replaces_invalid = f->layout.replaces_invalid,
             .fields = f->layout.fields};
         return KL_OK;
     }
@@ -409,11 +481,6 @@ enum kl_rc kl_copy__check_options(const struct kl_copy_survey *s, struct kl_err 
             return KL_E_INVALID_INPUT;
         }
     }
-    if (s->table == NULL && s->options->unit != KL_COPY_NO_UNIT) {
-        kl_fail(err, KL_E_INVALID_INPUT, "--time-unit requires an existing table, because any number could be a time");
-        kl_err_hint(err, "Create the table first, with the type DATE or TIMESTAMP for the times.");
-        return KL_E_INVALID_INPUT;
-    }
     return KL_OK;
 }
 
@@ -425,14 +492,10 @@ enum kl_rc kl_copy_survey_finish(
         size_t at = has_all ? i : f->targets[i];
         const struct kl_copy_column *c = &s->columns.all[at];
         kl_copy_add_column(ret, kl_slice_str(c->name), c->type, c->not_null);
-        if ((s->evidence[at].form & ~f->layout.form) == 0) {
-            continue;
+        unsigned forms = (s->evidence[at].form & ~f->layout.form) | s->evidence[at].unit;
+        for (; forms != 0; forms &= forms - 1) {
+            KL_TRY(add_rule(s, (struct kl_copy_rule){.name = c->name, .form = forms & -forms}, &f->layout.forms, err));
         }
-        struct kl_copy_rule *rule = KL_ARENA_NEW(s->arena, struct kl_copy_rule);
-        const char *name = kl_arena_printf(s->arena, "%s", c->name);
-        KL_TRY_ALLOC(rule != NULL && name != NULL, err);
-        *rule = (struct kl_copy_rule){.next = f->layout.forms, .name = name, .form = s->evidence[at].form};
-        f->layout.forms = rule;
     }
     return KL_OK;
 }

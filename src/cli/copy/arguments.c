@@ -60,7 +60,7 @@ enum kl_rc kl_cli__copy_option(struct kl_copy_options *c, const char *name, cons
                    : kl_fail(err, KL_E_INVALID_INPUT,
                          "--continue requires the id printed by the interrupted import, not \"%s\"", value);
     }
-    return describe_file(c, name, value, err);
+    return describe_file(c, name, strcmp(name, "replace-invalid") == 0 ? "true" : value, err);
 }
 
 bool kl_cli__copy_argument(struct kl_copy_options *c, char *const *word) {

@@ -55,7 +55,7 @@ static void save_decisions(const struct kl_copy_rejected *r) {
     kl_autofree char *path = kl_xprintf("%s" OPTIONS_SUFFIX, r->path);
     const struct kl_copy_layout *l = r->layout;
     unlink(path);
-    bool has_headerless_fields = l != NULL && l->no_header && l->format == KL_COPY_CSV;
+    bool has_headerless_fields = l != NULL && l->no_header && (l->format == KL_COPY_CSV || l->format == KL_COPY_TSV);
     FILE *file = l != NULL && (l->forms != NULL || has_headerless_fields) ? fopen(path, "we") : NULL;
     if (file != NULL) {
         kl_auto_buf json = {0};
@@ -159,7 +159,11 @@ enum kl_rc kl_copy__rejected_decisions(
     if (rc != KL_OK) {
         kl_err_prefix(err, "%s" OPTIONS_SUFFIX, o->files[0]);
     }
-    l->forms = saved.forms;
+    struct kl_copy_rule **last = &l->forms; /* the rules of the command come first, and have precedence */
+    while (*last != NULL) {
+        last = &(*last)->next;
+    }
+    *last = saved.forms;
     l->delimiter = l->delimiter != '\0' ? l->delimiter : saved.delimiter;
     return rc;
 }

@@ -127,6 +127,26 @@ describe('the dialect of a file', () => {
   for (const [title, content, notes] of variations) {
     test(`${title} give the rows of a clean file`, () => check(messages, content, { rows, notes }));
   }
+  test('a .tsv file can have another delimiter, but one column keeps its commas', async () => {
+    const name = 'm.tsv';
+    await check(messages, 'id;body\n1;Hi, all\n2;Zoë\n', { name, rows, notes: /delimited by semicolons/ });
+    await check('body TEXT', 'body\nHi, all\nYes, please\n', { name, rows: ['Hi, all', 'Yes, please'] });
+  });
+  test('quotes that may join the rows of a file with tabs stop the import', async () => {
+    const text = 'id\tbody\n1\t"Never give up\n\n2\tHi\n3\t27"\n';
+    const problems = [/:2: each line of a quoted field is a full row.*--format csv --delimiter/];
+    await check(messages, text, { name: 'm.tsv', problems });
+    await check(messages, text, { name: 'm.txt', problems });
+    const options = { format: 'csv', delimiter: '\\t' };
+    await check(messages, text, { name: 'm.tsv', options, rows: ['1|Never give up\n\n2\tHi\n3\t27'] });
+    await check(messages, 'id\tbody\n1\t"a\nb"\n', { name: 'm.tsv', rows: ['1|a\nb'] });
+  });
+  test('"" is NULL in a column that has no empty value', async () => {
+    const columns = 'n INT, at TIMESTAMP, u UUID, j JSONB, body TEXT, b BYTEA';
+    const rows = ['NULL|NULL|NULL|NULL||\\x'];
+    await check(columns, '"n","at","u","j","body","b"\n"","","","","",""\n', { rows });
+    await check(columns, '{"n":"","at":"","u":"","body":"","b":""}', { name: 'm.json', rows });
+  });
   test('a quote is text unless it encloses the field', () =>
     check(messages, 'id,body\n1,27" wide\n2,She said "no"\n3,"No" she said\n4,"open\n5,32" wide\n6,"a "b" c"\n', {
       rows: ['1|27" wide', '2|She said "no"', '3|"No" she said', '5|32" wide'],
@@ -200,9 +220,48 @@ describe('dates and times', () => {
       rows: ['2026-01-31'],
     });
   });
+  test('a unit belongs to a column', async () => {
+    const columns = 'created TIMESTAMP, day DATE';
+    const rows = ['2024-01-07 12:18:35|2026-01-31'];
+    for (const unit of ['s', 'created=s']) {
+      await check(columns, 'created,day\n1704629915,20260131\n', { options: { 'time-unit': unit }, rows });
+    }
+    const mixed = 'created,day\n1704629915,1769817600000\n';
+    await check(columns, mixed, { options: { 'time-unit': 's' }, problems: [/:2: day: .*out of range.*COLUMN=ms/] });
+    await check(columns, mixed, { options: { 'time-unit': ['s', 'Day=ms'] }, rows });
+    await check(columns, mixed, { options: { 'time-unit': 'dya=ms' }, problems: [/"dya", which is not a date/] });
+  });
+  test('an implausible time is rejected', async () => {
+    for (const unit of ['ms', 'sent_at=ms']) {
+      const problems = [/:3: sent_at: .*within a year of 1970.*COLUMN=s\./];
+      await check(times, 'id,sent_at\n1,0\n2,1704629915\n', { options: { 'time-unit': unit }, problems });
+    }
+    const births = 'id,sent_at\n1,631152000\n2,86400\n';
+    const rows = ['1|1990-01-01 00:00:00', '2|1970-01-02 00:00:00'];
+    await check(times, births, { options: { 'time-unit': 's' }, rows: rows.slice(0, 1), problems: [/^3: .*1970/] });
+    await check(times, births, { options: { 'time-unit': 'sent_at=s' }, rows });
+  });
+  test('an offset after UTC or GMT has the sign of ISO 8601', async () => {
+    const values = [
+      '23.12.2025 14:05:00 UTC+03:00',
+      '2025-12-23 06:05 GMT-5',
+      '2025-12-23T16:35:00utc +5:30',
+      'Tue Dec 23 2025 12:05:00 GMT+0100 (Central European Standard Time)',
+      '2025-12-23 16:05 Etc/GMT-5',
+      '2025-12-23 11:05 UTC',
+    ];
+    await check('at TIMESTAMPTZ', `at\n${values.join('\n')}\n`, { rows: values.map(() => '2025-12-23 11:05:00+00') });
+    assert.equal(await root().value("SELECT '2025-12-23 06:05 GMT-5'::timestamptz::text"), '2025-12-23 01:05:00+00');
+  });
 });
 
 describe('numbers', () => {
+  test('the other columns decide an ambiguous separator, unless they disagree', async () => {
+    const columns = 'a DOUBLE, b DOUBLE, c DOUBLE';
+    await check(columns, 'a,b\n"1,200",2.5\n', { rows: ['1200|2.5|NULL'], notes: /a: .*point, as in the other/ });
+    await check(columns, 'a;b\n1,200;2,5\n', { rows: ['1.2|2.5|NULL'], notes: /a: .*comma, as in the other/ });
+    await check(columns, 'a;b;c\n1,200;2,5;2.5\n', { problems: [/a: .*may group thousands/] });
+  });
   test('the column decides the decimal separator', async () => {
     const rows = ['1|1234', '2|-1.5', '3|1234567.25'];
     await check(prices, 'id;price\n1.0;1.234\n2;\u22121,5\n3;1\u00a0234\u00a0567,25\n', {
@@ -249,6 +308,17 @@ describe('column names', () => {
     await check(columns, '{"ts":1}', { name: 'm.json', options, problems: [/has no column "Title"/] });
     await check(columns, object, { name: 'm.json', options: { ...options, 'skip-column': '*' }, rows });
   });
+  test('the exact name wins if unknown names are skipped', async () => {
+    const expected = { options: { 'skip-column': '*' }, rows: ['m1'], notes: /^"_id" is skipped\n$/ };
+    await check('id TEXT', '_id,id\nx,m1\n', expected);
+    await check('id TEXT', '{"_id":"x","id":"m1"}', { ...expected, name: 'm.json' });
+    await check('id TEXT', '{"id":"m1","_id":"x"}\n{"_id":"y"}', { ...expected, name: 'm.json', rows: ['m1', 'NULL'] });
+  });
+  test('a long name matches its truncated column', async () => {
+    const long = `${'Are you satisfied '.repeat(4)}?`;
+    await check(`"${long}" INT`, `${long}\n5\n`, { rows: ['5'] });
+    await check(`${long.slice(0, -2).replaceAll(' ', '_')} INT`, `{"${long}":5}`, { name: 'm.json', rows: ['5'] });
+  });
   test('two keys for one column reject their row', () =>
     check(columns, '{"sentAt":1,"sent_at":2}', { name: 'm.json', problems: [/^1: row has more than one value/] }));
 });
@@ -278,6 +348,26 @@ describe('JSON', () => {
     await check(messages, file, { name, problems: [/is one object.*--array data\.all /] });
     await check(messages, file, { name, options: { array: 'data.all' }, rows });
     await check(messages, file, { name, options: { array: 'data.none' }, problems: [/has no array "data\.none"/] });
+  });
+  test("MongoDB's wrappers are removed, except in a JSON column", () =>
+    check(
+      'id TEXT, a TIMESTAMPTZ, b TIMESTAMPTZ, n BIGINT, d NUMERIC, j JSON',
+      `{"_id":{"$oid":"65a1"},"a":{"$date":"2026-01-31T10:00:00.000Z"},"b":{"$date":{"$numberLong":"-1500"}},
+        "n":{"$numberLong":"9007199254740993"},"d":{"$numberDecimal":"1.234"},"j":{"$oid":"1"}}`,
+      { name, rows: ['65a1|2026-01-31 10:00:00+00|1969-12-31 23:59:58.5+00|9007199254740993|1.234|{"$oid":"1"}'] },
+    ));
+  test('an option replaces the characters that text cannot contain', async () => {
+    const columns = 'body TEXT, j JSONB';
+    const options = { 'replace-invalid': 'true' };
+    const text = String.raw`{"body":"a\u0000 \ud83d\ude00\\u0000"}
+      {"j":["\ud83d\ud83d\ude00\ude00"]}`;
+    await check(columns, text, {
+      name,
+      problems: [/^1: body: .*U\+0000.*--replace-invalid/, /^2: j: .*--replace-invalid/],
+    });
+    await check(columns, text, { name, options, rows: ['a\ufffd 😀\\u0000|NULL', 'NULL|["\ufffd😀\ufffd"]'] });
+    await check(columns, 'body\na\0b\n', { problems: [/^2: body: .*--replace-invalid/] });
+    await check(columns, 'body\na\0b\n', { options, rows: ['a\ufffdb|NULL'] });
   });
   test('a nested object in a .jsonl file is not a row', () =>
     check('id INT, body JSON', '{"id":1,"body":[\n{"id":2}\n]}\n', { name: 'm.jsonl', rows: ['1|[\n{"id":2}\n]'] }));
@@ -397,6 +487,24 @@ describe('kalam import', () => {
     assert.equal(kalam(...command, '--date-order', 'dmy').status, 0);
     assert.deepEqual(await linesOf('short'), ['1|2026-04-03']);
   });
+  test('--create accepts long and similar names, quoted empty numbers, and a separator of another column', async () => {
+    writeFileSync(path('new.csv'), `_id;id;${'é'.repeat(40)};a;b\nx;1;"";1,200;2,5\ny;2;"7";1,300;1\n`);
+    assert.equal(kalam('import', 'new.csv', 'alike', '--create', 'shared', '--yes').err.includes('rror'), false);
+    assert.deepEqual(await root().rows(`SELECT _id, (${'é'.repeat(31)} + 1)::int, a FROM alike ORDER BY id`), [
+      ['x', null, 1.2],
+      ['y', 8, 1.3],
+    ]);
+  });
+  test('stops at a header of dates or numbers that no table confirms', async () => {
+    const command = ['import', 'log.csv', 'log', '--create', 'shared', '--yes'];
+    const problem = /log\.csv:1: this line may be a row[^]*--no-header[^]*--skip-lines 0/;
+    for (const first of ['2026-01-30 10:00', '30/01/2026', '2025']) {
+      writeFileSync(path('log.csv'), `name,${first}\nAnn,5\n`);
+      assert.match(kalam(...command).err, problem);
+    }
+    assert.match(kalam('import', 'log.csv', `${await create(messages)} (body, id)`).err, problem);
+    assert.equal(kalam(...command, '--skip-lines', '0').status, 0);
+  });
   test('creates no table from a file whose header is ambiguous', async () => {
     for (const text of [
       'body\nHi, all\nYes, please\n',
@@ -442,4 +550,15 @@ test('\\copy infers nothing, and has the options of psql', async () => {
   }
   const out = kalam('-c', `\\copy (SELECT 'a,''b' AS "c,") TO stdout (FORMAT csv, HEADER, QUOTE '''')`).out;
   assert.equal(out, "'c,'\n'a,''b'\n");
+});
+
+test('\\copy writes nothing if it would swap the day and month of some dates', async () => {
+  const table = await create('day DATE');
+  writeFileSync(path('c.csv'), 'day\n03/02/2026\n31/01/2026\n');
+  for (const script of [`\\copy ${table} FROM 'c.csv'`, `COPY ${table} FROM STDIN;\n31/01/2026\n03/02/2026\n\\.\n`]) {
+    assert.match(kalam('-c', script).err, /day: this date has the day first[^]*--date-order dmy/);
+  }
+  writeFileSync(path('c.csv'), 'day\n03/02/2026\n01/31/2026\n');
+  assert.equal(kalam('-c', `\\copy ${table} FROM 'c.csv'`).err, '');
+  assert.deepEqual(await linesOf(table), ['2026-01-31', '2026-03-02']);
 });
