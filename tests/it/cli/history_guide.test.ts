@@ -1,7 +1,7 @@
 // Runs the steps of examples/import-history/README.md on both templates. The exports in exports/ are invented samples.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { cpSync, readdirSync, readFileSync } from 'node:fs';
+import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
@@ -142,4 +142,48 @@ test('a ChatGPT export becomes conversations that the next prompt continues', as
     VALUES ('next', '11111111-1111-4111-8111-111111111111', '[{"type": "text", "text": "And Porto?"}]')`);
   assert.deepEqual(await ada.rows(turns), [...imported, ['And Porto?', 3, null, 'running']]);
   assert.equal(await queued('app.work'), 1);
+});
+
+test('the steps for ChatGPT import damaged conversations, and report what they omit', async () => {
+  await root.all("EXECUTE AS USER 'ada' (DELETE FROM app.conversations WHERE true)");
+  const node = (parent: string | null, role: string, text: string, create_time = 1) => ({
+    parent,
+    message: { author: { role }, create_time, content: { content_type: 'text', parts: [text] } },
+  });
+  const conversation = (n: number, title: string, current_node: string | null, mapping: object) => ({
+    id: `ffffffff-0000-4000-8000-00000000000${n}`,
+    update_time: 1767583930,
+    title,
+    current_node,
+    mapping,
+  });
+  const conversations = [
+    conversation(1, 'Leaf', null, {
+      a: node(null, 'user', 'the \0nal \ud83d'),
+      b: node('a', 'assistant', 'Old', 2),
+      c: node('a', 'assistant', 'New', 3),
+    }),
+    conversation(2, 'Long', 'gone', { a: node(null, 'user', 'x'.repeat(100_001)) }),
+    conversation(3, 'Empty', null, {}),
+  ];
+  const report = await follow('ChatGPT', async (script, shell) => {
+    writeFileSync(join(server.dir, 'ChatGPT', 'conversations-1.json'), JSON.stringify(conversations));
+    const { status, stderr } = shell(script);
+    assert.equal(status, 0, stderr);
+  });
+
+  const turns = `SELECT left(p.parts -> 0 ->> 'text', 10), length(p.parts -> 0 ->> 'text'), r.parts -> 0 ->> 'text'
+    FROM app.prompts p JOIN app.replies r ON r.prompt = p.id WHERE p.id LIKE 'ffffffff%' ORDER BY p.id`;
+  assert.deepEqual(await root.rows(`EXECUTE AS USER 'ada' (${turns})`), [
+    ['the \ufffdnal \ufffd', 10, 'New'],
+    ['x'.repeat(10), 100_000, null],
+  ]);
+  for (const line of [
+    /Leaf.*no current node/,
+    /Leaf.*omits 1 assistant text/,
+    /Long.*cut from 100001/,
+    /Empty.*no messages/,
+  ]) {
+    assert.match(report, line);
+  }
 });
