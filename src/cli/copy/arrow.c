@@ -3,7 +3,7 @@
  *
  * The schema is an IPC message in the FlatBuffers format (Message.fbs and Schema.fbs of Apache Arrow). It is untrusted,
  * so every read is checked, and a position of 0 means that an object is absent. Performs no I/O. */
-#include "cli/copy/internal.h"
+#include "cli/copy/arrow.h"
 
 #define DEPTH_MAX 64
 
@@ -73,10 +73,10 @@ static const char *find_unsupported(struct schema *s, size_t field, unsigned dep
     return found;
 }
 
-void kl_copy__arrow_schema(struct kl_slice message, struct kl_copy_parquet_field *fields, size_t n) {
+void kl_copy__arrow_schema(struct kl_slice schema, struct kl_copy_parquet_field *fields, size_t n) {
     static const int64_t per_second[] = {1, 1000, 1000000, 1000000000};
-    struct schema s = {.bytes = message};
-    size_t root = follow(&s, kl_slice_starts_with(message, KL_S("\xff\xff\xff\xff")) ? 8 : 4);
+    struct schema s = {.bytes = schema};
+    size_t root = follow(&s, kl_slice_starts_with(schema, KL_S("\xff\xff\xff\xff")) ? 8 : 4);
     size_t all = follow(&s, member(&s, follow(&s, member(&s, root, MESSAGE_HEADER)), SCHEMA_FIELDS));
     for (size_t i = 0; number_at(&s, all, 4) == n && i < n; i++) {
         size_t field = element(&s, all, i);

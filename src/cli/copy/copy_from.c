@@ -90,8 +90,8 @@ struct dates {
     uint64_t contrary_line;  /* the first line with a date such as 31/01/2026, or 0 */
 };
 
-/* Reads the rows of an input with the options of the command, and fails if a column has both kinds of dates. Stops after
- * a sample that has neither. */
+/* Reads an input with the options of the command, and fails if a column has both kinds of dates. Stops after a sample
+ * that has neither. */
 static enum kl_rc scan_dates(struct copying *c, struct kl_copy_input *in, bool has_header, struct kl_err *err) {
     kl_autofree struct dates *columns = kl_xcalloc(c->columns.n, sizeof(*columns));
     __attribute__((cleanup(kl_copy_reader_deinit))) struct kl_copy_reader r;

@@ -6,6 +6,7 @@
 #ifndef KL_CLI_COPY_INTERNAL_H
 #define KL_CLI_COPY_INTERNAL_H
 
+#include "cli/copy/arrow.h"
 #include "cli/snapshot.h"
 #include "copy/import.h"
 #include "types/rows.h"
@@ -48,12 +49,7 @@ enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_downlo
  * `err` is NULL, cancels the download first. */
 enum kl_rc kl_copy__download_end(struct kl_copy_download *d, struct kl_err *err);
 
-/* ---- Parquet files, which DuckDB reads and writes (parquet.c, arrow.c) ---- */
-struct kl_copy_parquet_field {
-    int64_t units_per_second; /* for a duration, which the file stores as an integer; otherwise 0 */
-    const char *unsupported;  /* describes the values if they cannot be imported; otherwise NULL */
-    uint8_t target;           /* the type of the column that receives the values; KL_T_NULL if the field is skipped */
-};
+/* ---- Parquet files, which DuckDB reads and writes (parquet.c) ---- */
 struct kl_copy_parquet {
     const char *name;                     /* the path, unless there is a temporary copy */
     int spool_fd;                         /* temporary copy of the data from a pipe or URL; -1 if there is none */
@@ -70,8 +66,6 @@ enum kl_rc kl_copy__parquet_assign(
 /* Passes each row to a callback, as a line of CSV without cells. */
 enum kl_rc kl_copy__parquet_read(const struct kl_copy_parquet *p,
     enum kl_rc (*row)(void *ctx, const struct kl_copy_row *row, struct kl_err *err), void *ctx, struct kl_err *err);
-/* Completes the n fields of a file from its Arrow schema. Ignores a schema that is invalid or has other fields. */
-void kl_copy__arrow_schema(struct kl_slice message, struct kl_copy_parquet_field *fields, size_t n);
 /* Writes `rows` to a Parquet file. Each slot of a row corresponds to one entry of `cols`. The caller keeps ownership of
  * `rows`. */
 enum kl_rc kl_copy__parquet_write(

@@ -70,6 +70,7 @@ struct reading {
     const struct kl_copy_parquet *source;
     enum kl_rc (*row)(void *ctx, const struct kl_copy_row *row, struct kl_err *err);
     void *ctx;
+    enum kl_rc row_rc; /* the last result of `row` */
     struct kl_buf text, raw;
     uint64_t n_rows;
 };
@@ -104,17 +105,6 @@ static enum kl_rc open_descriptor(const struct kl_copy_parquet *p, struct file *
     kl_autofree char *path = kl_xprintf("/proc/self/fd/%d", fd);
     enum kl_rc rc = file_open(path, false, ret, err);
     ret->fd = fd;
-    return rc;
-}
-
-/* Closes the file after reading, and replaces the descriptor's path in an error with the file's name. */
-static enum kl_rc end_reading(const struct kl_copy_parquet *p, struct file *f, enum kl_rc rc, struct kl_err *err) {
-    const char *at = rc != KL_OK && f->path != NULL ? strstr(err->msg, f->path) : NULL;
-    if (at != NULL) {
-        kl_autofree char *text = kl_xprintf("%.*s%s%s", (int)(at - err->msg), err->msg, p->name, at + strlen(f->path));
-        kl_fail(err, rc, "%s", text);
-    }
-    file_close(f);
     return rc;
 }
 
@@ -157,7 +147,11 @@ enum kl_rc kl_copy__parquet_open(struct kl_copy_parquet *p, struct kl_err *err) 
     if (rc == KL_OK) {
         rc = query(&f, "SELECT value FROM parquet_kv_metadata", " WHERE key = 'ARROW:schema' LIMIT 1", &schema, err);
     }
-    return end_reading(p, &f, rc, err);
+    if (rc != KL_OK && f.fd >= 0) { /* DuckDB knows only the descriptor */
+        kl_err_prefix(err, "%s", p->name);
+    }
+    file_close(&f);
+    return rc;
 }
 
 void kl_copy__parquet_close(struct kl_copy_parquet *p) {
@@ -242,12 +236,13 @@ static enum kl_rc on_row(struct kl_sink *base, const struct kl_val *vals, struct
         row.fault = r->text.failed || r->raw.failed ? "row is longer than 64 MiB" : row.fault;
     }
     row.raw = kl_buf_view(&r->raw);
-    return r->row(r->ctx, &row, err);
+    r->row_rc = r->row(r->ctx, &row, err);
+    return r->row_rc;
 }
 
 static enum kl_rc check_width(struct kl_sink *base, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     const struct kl_copy_parquet *p = ((struct reading *)base)->source;
-    return n == p->columns.n ? KL_OK : kl_fail(err, KL_E_IO, "%s has changed during the import", p->name);
+    return n == p->columns.n ? KL_OK : kl_fail(err, KL_E_IO, "the file has changed during the import");
 }
 
 enum kl_rc kl_copy__parquet_read(const struct kl_copy_parquet *p,
@@ -260,7 +255,11 @@ enum kl_rc kl_copy__parquet_read(const struct kl_copy_parquet *p,
     }
     kl_buf_deinit(&r.text);
     kl_buf_deinit(&r.raw);
-    return end_reading(p, &f, rc, err);
+    if (rc != KL_OK && f.fd >= 0 && r.row_rc == KL_OK) {
+        kl_err_prefix(err, "%s", p->name);
+    }
+    file_close(&f);
+    return rc;
 }
 
 /* ---- writing ---- */
