@@ -97,7 +97,7 @@ static void observe_time(struct kl_copy_evidence *e, const struct kl_copy_source
         return;
     }
     bool is_plausible = kl_copy__check_unit(&f->layout, type, unit, cell, &err) == KL_OK;
-    e->has_time |= is_plausible;
+    e->has_time |= is_plausible || (e->unit != 0 && strstr(f->name, ".rejected") != NULL); /* it may have no others */
     e->needs_unit = e->needs_unit || kl_copy__check_unit(&f->layout, type, 0, cell, &err) != KL_OK;
     if (!is_plausible && e->implausible.file == NULL) {
         set_example(&e->implausible, f, cell->text, line);

@@ -343,10 +343,11 @@ static enum kl_rc put_point(const struct kl_copy_layout *l, struct kl_type type,
         return put_in_form(l, type.id, form & KL_COPY_DATE_FORMS, cell->text, out, err);
     }
 
-    /* A column with its own unit can have times around 1970, such as dates of birth. */
+    /* A column with its own unit can have times around 1970, such as dates of birth, if a sample has confirmed it. */
     unsigned unit = (form & KL_COPY_UNITS ? form : l->form) & KL_COPY_UNITS & ~KL_COPY_NO_UNIT;
     const long double us = to_microseconds(n, unit);
-    KL_TRY((form & unit) && is_in_range(us) ? KL_OK : kl_copy__check_unit(l, type, unit, cell, err));
+    bool is_confirmed = (form & unit) && l->format != KL_COPY_PARQUET;
+    KL_TRY(is_confirmed && is_in_range(us) ? KL_OK : kl_copy__check_unit(l, type, unit, cell, err));
     if (unit != 0 || is_own_number(l, type.id, cell, &own)) {
         const struct kl_val v = unit != 0 ? kl_val_int(KL_T_TIMESTAMP, (int64_t)us) : kl_val_int(type.id, own);
         kl_val_to_text(&v, out);

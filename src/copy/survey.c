@@ -370,7 +370,7 @@ static enum kl_rc add_objects(struct kl_copy_survey *s, struct kl_copy_source *f
     KL_TRY(check_structure(s, f, err));
     kl_copy__open_sample(f, &in, &r);
     r.names = &keys;
-    r.discovers_columns = true;
+    r.discovers_columns = r.replaces_invalid = true; /* an invalid character must not hide the following keys */
     enum kl_rc rc = KL_OK;
     for (size_t n_cells = 0, n_mapped = 0; rc == KL_OK && n_cells < SAMPLE_CELLS; n_cells += keys.n + 1) {
         rc = kl_steps_charge(s->steps, (keys.n + 1) * STEPS_PER_CELL, err);

@@ -1,5 +1,5 @@
-/* Reads the Arrow schema that pandas, Polars and pyarrow store in a Parquet file under the key ARROW:schema. Parquet has
- * no durations or periods, so they are plain integers, and only this schema has their meaning. DuckDB ignores it.
+/* Reads the Arrow schema that pandas, Polars and pyarrow store in a Parquet file under the key ARROW:schema. Parquet
+ * has no durations or periods, so they are plain integers, and only this schema has their meaning. DuckDB ignores it.
  *
  * The schema is an IPC message in the FlatBuffers format (Message.fbs and Schema.fbs of Apache Arrow). It is untrusted,
  * so every read is checked, and a position of 0 means that an object is absent. Performs no I/O. */

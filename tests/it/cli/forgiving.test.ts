@@ -239,7 +239,9 @@ describe('dates and times', () => {
     const births = 'id,sent_at\n1,631152000\n2,86400\n';
     const rows = ['1|1990-01-01 00:00:00', '2|1970-01-02 00:00:00'];
     await check(times, births, { options: { 'time-unit': 's' }, rows: rows.slice(0, 1), problems: [/^3: .*1970/] });
-    await check(times, births, { options: { 'time-unit': 'sent_at=s' }, rows });
+    const options = { 'time-unit': 'sent_at=s' };
+    await check(times, births, { options, rows });
+    await check(times, 'id,sent_at\n2,86400\n', { name: 'm.csv.rejected', options, rows: rows.slice(1) });
   });
   test('an offset after UTC or GMT has the sign of ISO 8601', async () => {
     const values = [
@@ -494,6 +496,12 @@ describe('kalam import', () => {
       ['x', null, 1.2],
       ['y', 8, 1.3],
     ]);
+  });
+  test('--create finds the keys after an invalid character', async () => {
+    writeFileSync(path('nul.jsonl'), '{"id":1,"a":"\\u0000","b":2}');
+    assert.match(kalam('import', 'nul.jsonl', 'nul', '--create', 'shared', '--yes').err, /--replace-invalid/);
+    assert.equal(kalam('import', 'nul.jsonl.rejected', 'nul', '--replace-invalid').err, '');
+    assert.deepEqual(await linesOf('nul'), ['1|\ufffd|2']);
   });
   test('stops at a header of dates or numbers that no table confirms', async () => {
     const command = ['import', 'log.csv', 'log', '--create', 'shared', '--yes'];

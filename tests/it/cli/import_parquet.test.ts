@@ -52,6 +52,8 @@ test('the type of the column decides how a value is converted', async () => {
   kalam(0, 'export', 'SELECT 1 AS id, 5400 AS v', 'numbers.parquet');
   assert.match(kalam(1, 'import', 'numbers.parquet', 'spans'), /column "v" has numbers without a unit/);
   assert.deepEqual(await rowsOf('spans'), []);
+  await server.root().ok('CREATE SHARED TABLE times (id INT, v TIMESTAMP)');
+  assert.match(kalam(1, 'import', 'numbers.parquet', 'times', '--time-unit', 'v=ms'), /:1: v: .*within a year of 1970/);
 });
 
 test('a path is neither a pattern nor a source of values', async () => {
