@@ -45,6 +45,7 @@ const headers = {
   'curl/curl.h': 'http/curl',
   'histedit.h': 'cli',
   'libstemmer.h': 'text',
+  'utf8proc.h': 'text',
   'raft.h': 'raft',
   'stringprep.h': 'auth',
   'librdkafka/rdkafka.h': 'modules/connectors',

@@ -13,6 +13,7 @@
  *     29   unreleased: the due work that removes deleted data, requests for scrubs, the jobs expire and purge, the time
  *          in a delete mark, the first tombstone of a segment, the table section PURGE_WITHIN, the erasure note of a
  *          row that is gone, the pauses of retention, the activity of guests, the shared prefixes of text indexes,
+ *          the folded words of text indexes,
  *          the table section RETAIN with its due work and start record, the job retention_count, the cause
  *          retention, the publisher of a message, keys of over 1,024 bytes, the table section IGNORES_HISTORY, the
  *          other tables of a change record, the guest key and the adopted databases in a manifest, the token keys of a

@@ -101,7 +101,7 @@ static enum kl_rc split(struct document *d, int language, struct kl_err *err) {
     struct kl_text_word w;
     KL_GROW(d->pieces, d->cap_pieces, 1);
     d->pieces[d->n_pieces++] = (struct piece){0};
-    for (kl_text__read_document(&r, language, d->text, d->steps); kl_text_next(&r, &w);) {
+    for (kl_text__read_document(&r, language, KL_TEXT_UNFOLDED, d->text, d->steps); kl_text_next(&r, &w);) {
         KL_TRY(kl_text__poll(d->query, d->steps, err));
         if (KL_MAX(d->n_pieces, d->n_hits) >= PIECES_MAX) {
             return kl_fail(err, KL_E_TOO_LARGE, "cannot highlight more than %d words", PIECES_MAX / 2);

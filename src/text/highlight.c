@@ -7,34 +7,61 @@
 #define HITS_MAX 500000
 
 struct hit {
-    uint32_t position, term;
+    uint32_t position, term; /* `term` is KL_TEXT__NONE until the word is known to be part of a match */
     size_t from, to;
 };
 struct hits {
+    enum kl_text_reading reading;
     struct hit *list;
     size_t n, cap;
+    size_t bytes; /* the total length of the hits */
     uint32_t words;
+    bool differs; /* the unfolded words may differ from these */
 };
 
-/* Lists the words of a document that the query searches for. */
+static int compare_position(const void *key, const void *hit) {
+    uint32_t x = *(const uint32_t *)key, y = ((const struct hit *)hit)->position;
+    return (x > y) - (x < y);
+}
+
+/* Implements kl_text__visitor. */
+static void confirm_hit(void *ctx, uint32_t term, uint32_t position) {
+    const struct hits *h = ctx;
+    struct hit *hit = bsearch(&position, h->list, h->n, sizeof(*h->list), compare_position);
+    if (hit != NULL) { /* it can be missing if the budget ran out while a phrase was evaluated */
+        hit->term = KL_MIN(hit->term, term);
+    }
+}
+
+/* Lists the words of a document that match the query, in the reading h->reading. */
 static enum kl_rc find_hits(struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps,
     struct hits *h, struct kl_err *err) {
     struct kl_text_reader r;
     struct kl_text_word w;
-    for (kl_text__read_document(&r, language, text, steps); kl_text_next(&r, &w); h->words = w.position) {
+    KL_TRY(kl_text__charge(q, steps, 2 * text.len, err));
+    kl_text__begin(q, true);
+    for (kl_text__read_document(&r, language, h->reading, text, steps); kl_text_next(&r, &w); h->words = w.position) {
         KL_TRY(kl_text__poll(q, steps, err));
-        const struct kl_text__term *t = w.is_skipped ? NULL : kl_text__find_term(q, &w, NULL);
-        while (t && !t->wanted) {
-            t = kl_text__find_term(q, &w, t);
+        if (w.is_skipped || !kl_text__feed_word(q, &w)) {
+            continue;
         }
-        if (t && h->n == HITS_MAX) {
+        if (h->n == HITS_MAX) {
             return kl_fail(err, KL_E_TOO_LARGE, "cannot highlight more than %d words", HITS_MAX);
         }
-        if (t) {
-            KL_GROW(h->list, h->cap, h->n + 1);
-            h->list[h->n++] = (struct hit){w.position, (uint32_t)(t - q->terms), w.from, w.to};
+        KL_GROW(h->list, h->cap, h->n + 1);
+        h->list[h->n++] = (struct hit){w.position, KL_TEXT__NONE, w.from, w.to};
+    }
+    h->differs = r.differs;
+    KL_TRY(kl_text__visit_matches(q, confirm_hit, h, steps, err));
+
+    size_t n = 0;
+    for (size_t i = 0; i < h->n; i++) {
+        if (h->list[i].term != KL_TEXT__NONE) {
+            h->bytes += h->list[i].to - h->list[i].from;
+            h->list[n++] = h->list[i];
         }
     }
+    h->n = n;
     return kl_text__poll(q, steps, err);
 }
 
@@ -89,11 +116,12 @@ static void put(struct kl_buf *out, struct kl_slice s, bool html) {
 }
 
 /* Returns the part of the document that contains the words at positions [from, from + size). */
-static struct kl_slice passage(struct kl_slice text, uint32_t from, uint32_t size, struct kl_steps *steps) {
+static struct kl_slice passage(
+    struct kl_slice text, enum kl_text_reading reading, uint32_t from, uint32_t size, struct kl_steps *steps) {
     struct kl_text_reader r;
     struct kl_text_word w;
     size_t start = 0, end = text.len;
-    kl_text__read_document(&r, KL_TEXT_SIMPLE, text, steps);
+    kl_text__read_document(&r, KL_TEXT_SIMPLE, reading, text, steps);
     while (kl_text_next(&r, &w) && w.position <= from + size) {
         start = w.position == from ? w.from : start;
         end = w.position == from + size - 1 ? w.to : end;
@@ -110,7 +138,7 @@ static void write_marked(const struct hits *h, struct kl_slice text, struct kl_s
         const struct hit *hit = &h->list[i];
         if (hit->from >= at && hit->to <= end) {
             size_t to = hit->to;
-            for (; i + 1 < h->n && h->list[i + 1].from == to && h->list[i + 1].to <= end; i++) {
+            for (; i + 1 < h->n && h->list[i + 1].from <= to && h->list[i + 1].to <= end; i++) {
                 to = h->list[i + 1].to; /* adjacent hits without a separator share one mark */
             }
             put(out, kl_slice(text.ptr + at, hit->from - at), m->html);
@@ -126,20 +154,26 @@ static void write_marked(const struct hits *h, struct kl_slice text, struct kl_s
 
 enum kl_rc kl_text_highlight(struct kl_text_query *q, int language, struct kl_slice text, const struct kl_text_marks *m,
     struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
-    struct hits h = {0};
+    struct hits folded = {.reading = KL_TEXT_FOLDED}, unfolded = {.reading = KL_TEXT_UNFOLDED};
     struct kl_slice part = text;
-    kl_text__begin(q, false);
-    KL_TRY(kl_text__charge(q, steps, 2 * text.len, err));
-    enum kl_rc rc = find_hits(q, language, text, steps, &h, err);
+    enum kl_rc rc = find_hits(q, language, text, steps, &folded, err);
+    if (rc == KL_OK && q->reading == KL_TEXT_BOTH && folded.differs) {
+        rc = find_hits(q, language, text, steps, &unfolded, err);
+    }
+    kl_text__end(q);
+
+    /* An excerpt needs the positions of one reading, so use the one that marks more. */
+    const struct hits *h = unfolded.bytes > folded.bytes ? &unfolded : &folded;
     if (rc == KL_OK) {
-        if (m->max_words && h.words > m->max_words) {
-            part = passage(text, best_window(q, &h, m->max_words), m->max_words, steps);
+        if (m->max_words && h->words > m->max_words) {
+            part = passage(text, h->reading, best_window(q, h, m->max_words), m->max_words, steps);
         }
-        rc = kl_steps_charge(steps, h.n * (m->before.len + m->after.len), err);
+        rc = kl_steps_charge(steps, h->n * (m->before.len + m->after.len), err);
     }
     if (rc == KL_OK) {
-        write_marked(&h, text, part, m, out);
+        write_marked(h, text, part, m, out);
     }
-    free(h.list);
+    free(folded.list);
+    free(unfolded.list);
     return rc;
 }

@@ -15,6 +15,10 @@ bool kl_text__keeps_first(int language);
 /* Appends a lowercase letter without its accent. Defined in accents.c. */
 void kl_text__put_unaccented(struct kl_buf *out, uint32_t letter);
 
+/* Appends a word in NFKC without the marks of Arabic and Hebrew, in fewer than KL_TEXT_FOLDED_BYTES. A long word is
+ * truncated. Defined in normalize.c. */
+void kl_text__fold(struct kl_slice word, struct kl_buf *out);
+
 #define KL_TEXT__MAX_DEPTH 100 /* maximum nesting depth of parentheses and negations */
 #define KL_TEXT__NONE UINT32_MAX
 #define KL_TEXT__CHAINS 256
@@ -48,7 +52,8 @@ struct kl_text_query {
     /* Hash table of the terms by stem; each entry is the index + 1 of a chain's first term. Every chain ends with all
      * prefix terms. */
     uint16_t chains[KL_TEXT__CHAINS];
-    bool ordered; /* the query has a phrase or a negation, so the whole document must be read */
+    enum kl_text_reading reading; /* the words of a string that the query finds */
+    bool ordered;                 /* the query has a phrase or a negation, so the whole document must be read */
     /* The remaining fields describe the document that was processed last. */
     bool track_positions; /* word positions are being recorded */
     uint32_t n_positions; /* total number of positions that the terms hold */
@@ -79,6 +84,12 @@ bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w);
 bool kl_text__matches_so_far(const struct kl_text_query *q);
 /* Works like kl_text__matches_so_far, and then finishes the document as kl_text__end does. */
 bool kl_text__matches(struct kl_text_query *q);
+/* Callback that receives an occurrence of q->terms[term]. */
+typedef void kl_text__visitor(void *ctx, uint32_t term, uint32_t position);
+/* Reports the occurrences of the terms that are not negated, possibly several times and out of order. Those of a phrase
+ * count only where it matches. Requires positions. Returns an error if `steps` is exhausted. */
+enum kl_rc kl_text__visit_matches(
+    const struct kl_text_query *q, kl_text__visitor *visit, void *ctx, struct kl_steps *steps, struct kl_err *err);
 /* Finishes a document without evaluating the query. Frees long position lists, because queries are cached. */
 void kl_text__end(struct kl_text_query *q);
 /* Splits a document into words and feeds them to the query. Fails if the work budget `steps` is exhausted. */
@@ -101,8 +112,8 @@ static inline enum kl_rc kl_text__charge(
 /* Works like kl_text_read for a document that was charged in advance, and lets the deadline of s interrupt a long word
  * or separator. The caller must call kl_text__poll after the last word. */
 static inline void kl_text__read_document(
-    struct kl_text_reader *r, int language, struct kl_slice text, struct kl_steps *s) {
-    kl_text_read(r, language, text);
+    struct kl_text_reader *r, int language, enum kl_text_reading reading, struct kl_slice text, struct kl_steps *s) {
+    kl_text_read(r, language, reading, text);
     r->steps = kl_steps_prepaid(s);
 }
 

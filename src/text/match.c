@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #define MAX_RETAINED_POSITIONS 1000 /* a term's position list is reused for the next document only up to this size */
+#define VISIT_STEPS 10              /* CPU steps charged for reporting one occurrence */
 
 static bool begins(struct kl_slice s, struct kl_slice with) {
     return s.len >= with.len && memcmp(s.ptr, with.ptr, with.len) == 0;
@@ -78,13 +79,23 @@ enum kl_rc kl_text__feed_text(
     struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps, struct kl_err *err) {
     struct kl_text_reader r;
     struct kl_text_word w;
+    uint32_t folded_counts[KL_TEXT_QUERY_WORDS], n_counts = 0;
     KL_TRY(kl_text__charge(q, steps, text.len, err));
-    for (kl_text__read_document(&r, language, text, steps); kl_text_next(&r, &w);) {
+    for (kl_text__read_document(&r, language, q->reading, text, steps); kl_text_next(&r, &w);) {
         KL_TRY(kl_text__poll(q, steps, err));
-        q->words++;
+        for (; r.is_rereading && n_counts < q->n_terms; n_counts++) {
+            folded_counts[n_counts] = q->terms[n_counts].count;
+            q->terms[n_counts].count = 0;
+        }
+        q->words += !r.is_rereading;
         if (!w.is_skipped) {
             kl_text__feed_word(q, &w);
         }
+    }
+
+    /* A word that both readings have must count only once for the rank. */
+    for (uint32_t i = 0; i < n_counts; i++) {
+        q->terms[i].count = KL_MAX(q->terms[i].count, folded_counts[i]);
     }
     return kl_text__poll(q, steps, err);
 }
@@ -213,6 +224,76 @@ static bool find(const struct kl_text_query *q, uint32_t at, struct positions *r
     return n->op == KL_TEXT__NOT ? find_not(q, n->left, ret) : find_pair(q, n, ret);
 }
 
+/* ---- finding the words of a match ---- */
+
+struct visit {
+    const struct kl_text_query *query;
+    kl_text__visitor *visitor;
+    void *ctx;
+    struct kl_steps *steps;
+    struct kl_err *err;
+};
+
+/* Reports the words of a subtree within a phrase. The subtree matches `shift` positions before each of `ends`. */
+static enum kl_rc visit_ends(const struct visit *v, uint32_t at, const struct positions *ends, uint32_t shift) {
+    const struct kl_text__node *n = &v->query->nodes[at];
+    KL_TRY(kl_steps_charge(v->steps, (uint64_t)VISIT_STEPS * ends->n, v->err));
+    for (uint32_t i = 0; n->op == KL_TEXT__WORD && i < ends->n; i++) {
+        v->visitor(v->ctx, n->left, ends->at[i] - shift);
+    }
+    if (n->op == KL_TEXT__WORD || n->op == KL_TEXT__NOT || ends->n == 0) {
+        return KL_OK;
+    }
+
+    struct positions sides[2] = {0};
+    const uint32_t nodes[2] = {n->left, n->right};
+    if (n->op == KL_TEXT__PHRASE) {
+        find(v->query, n->right, &sides[1]);
+        free(sides[1].own);
+        KL_TRY(visit_ends(v, n->right, ends, shift));
+        return visit_ends(v, n->left, ends, shift + n->distance + sides[1].width);
+    }
+
+    /* The operands of AND and OR start at the same position, and each may match at only some of the ends. */
+    const bool has[2] = {find(v->query, n->left, &sides[0]), find(v->query, n->right, &sides[1])};
+    const uint32_t width = KL_MAX(has[0] ? sides[0].width : 0, has[1] ? sides[1].width : 0);
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; i < 2; i++) {
+        if (rc == KL_OK && has[i] && !sides[i].negated) {
+            const uint32_t side_shift = shift + width - sides[i].width;
+            struct positions matched = merge(ends, &sides[i], 0, side_shift, BOTH);
+            rc = visit_ends(v, nodes[i], &matched, side_shift);
+            free(matched.own);
+        }
+        free(sides[i].own);
+    }
+    return rc;
+}
+
+/* Reports the words of a subtree that is not within a phrase. */
+static enum kl_rc visit_node(const struct visit *v, uint32_t at, bool is_negated) {
+    const struct kl_text__node *n = &v->query->nodes[at];
+    if (n->op == KL_TEXT__NOT) {
+        return visit_node(v, n->left, !is_negated);
+    }
+    if (n->op == KL_TEXT__AND || n->op == KL_TEXT__OR) {
+        KL_TRY(visit_node(v, n->left, is_negated));
+        return visit_node(v, n->right, is_negated);
+    }
+
+    struct positions ends = {0};
+    enum kl_rc rc = !is_negated && find(v->query, at, &ends) && !ends.negated ? visit_ends(v, at, &ends, 0) : KL_OK;
+    free(ends.own);
+    return rc;
+}
+
+enum kl_rc kl_text__visit_matches(
+    const struct kl_text_query *q, kl_text__visitor *visit, void *ctx, struct kl_steps *steps, struct kl_err *err) {
+    return q->root != KL_TEXT__NONE ? visit_node(&(struct visit){q, visit, ctx, steps, err}, q->root, false) : KL_OK;
+}
+
+/* ---- matching ---- */
+
 static bool phrase_matches(const struct kl_text_query *q, uint32_t at) {
     struct positions found;
     bool matched = find(q, at, &found);
@@ -269,7 +350,7 @@ enum kl_rc kl_text_match(struct kl_text_query *q, int language, struct kl_slice 
     /* Without phrases or negations, further words cannot undo a match, so stop at the first match. */
     KL_TRY(kl_text__charge(q, steps, text.len, err));
     *ret = false;
-    kl_text__read_document(&r, language, text, steps);
+    kl_text__read_document(&r, language, q->reading, text, steps);
     r.first = kl_text__keeps_first(language) ? q->first : NULL;
     while (!*ret && kl_text_next(&r, &w)) {
         KL_TRY(kl_text__poll(q, steps, err));

@@ -48,17 +48,16 @@ static bool is_last_word(struct kl_text_reader r) {
     return !kl_text_next(&r, &w);
 }
 
-/* Adds all words of `text` and joins them with `op`. A phrase preserves the distances between the words. `last` selects
- * whether the last word is matched whole or as a prefix; in tsquery syntax it applies to all words, as in
+/* Adds all words of a reader and joins them with `op`. A phrase preserves the distances between the words. `last`
+ * selects whether the last word is matched whole or as a prefix; in tsquery syntax it applies to all words, as in
  * PostgreSQL. */
-static enum kl_rc add_words(struct kl_text__builder *b, struct kl_slice text, enum kl_text__op op,
+static enum kl_rc add_words_of(struct kl_text__builder *b, struct kl_text_reader *r, enum kl_text__op op,
     enum kl_text_part last, struct kl_text__part *ret) {
-    struct kl_text_reader r;
     struct kl_text_word w;
     bool any = false;
     *ret = (struct kl_text__part){.node = KL_TEXT__NONE};
-    for (kl_text_read(&r, b->language, text); !is_full(b) && kl_text_next(&r, &w); any = true) {
-        enum kl_text_part part = b->syntax == KL_TEXT_FORMULA || is_last_word(r) ? last : KL_TEXT_WHOLE;
+    for (; !is_full(b) && kl_text_next(r, &w); any = true) {
+        enum kl_text_part part = b->syntax == KL_TEXT_FORMULA || is_last_word(*r) ? last : KL_TEXT_WHOLE;
         struct kl_text__part one = {.node = KL_TEXT__NONE};
         if (!w.stop || (part != KL_TEXT_WHOLE && b->syntax != KL_TEXT_FORMULA)) {
             /* a stop word is a valid prefix: "the" may start "theater" */
@@ -74,6 +73,30 @@ static enum kl_rc add_words(struct kl_text__builder *b, struct kl_slice text, en
     ret->after = 0;
     ret->before = ret->node == KL_TEXT__NONE ? 0 : ret->before;
     return KL_OK;
+}
+
+/* Returns true if folding may change the words of a string. */
+static bool differs_if_folded(struct kl_slice text) {
+    struct kl_text_reader r;
+    struct kl_text_word w;
+    for (kl_text_read(&r, KL_TEXT_SIMPLE, KL_TEXT_FOLDED, text); !r.differs && kl_text_next(&r, &w);) {
+    }
+    return r.differs;
+}
+
+/* Works like add_words_of for a string. The syntax determines whether its words are folded, unfolded or both. */
+static enum kl_rc add_words(struct kl_text__builder *b, struct kl_slice text, enum kl_text__op op,
+    enum kl_text_part last, struct kl_text__part *ret) {
+    struct kl_text_reader r;
+    struct kl_text__part folded;
+    kl_text_read(&r, b->language, b->syntax == KL_TEXT_SEARCH ? KL_TEXT_FOLDED : KL_TEXT_UNFOLDED, text);
+    KL_TRY(add_words_of(b, &r, op, last, ret));
+    if (b->syntax != KL_TEXT_QUESTION || !differs_if_folded(text)) {
+        return KL_OK;
+    }
+    kl_text_read(&r, b->language, KL_TEXT_FOLDED, text);
+    KL_TRY(add_words_of(b, &r, op, last, &folded));
+    return kl_text__join(b, KL_TEXT__OR, 0, *ret, folded, ret);
 }
 
 /* ---- web ---- */
@@ -160,6 +183,32 @@ static enum kl_rc parse_web(struct kl_text__builder *b, struct kl_text__part *re
     KL_TRY(kl_text__join(b, KL_TEXT__AND, 0, all, ruled_out, &all));
     *ret = all;
     return has_or ? kl_text__join(b, KL_TEXT__OR, 0, before, all, ret) : KL_OK;
+}
+
+/* Returns true for a Unicode space. As in PostgreSQL, websearch_to_tsquery does not split at a no-break space. */
+static bool is_space(const struct kl_text__builder *b, uint32_t c) {
+    bool is_no_break = c == 0x00A0 || c == 0x2007 || c == 0x202F;
+    return kl_utf8_is(c, KL_LETTER_SPACE) || (b->syntax != KL_TEXT_WEB && (is_no_break || c == 0x0085));
+}
+
+/* Calls parse_web for a copy of the text in which all spaces are ASCII. */
+static enum kl_rc parse_web_with_any_spaces(struct kl_text__builder *b, struct kl_text__part *ret) {
+    const struct kl_slice original = b->text;
+    kl_autofree char *copy = kl_xmalloc(original.len + 1);
+    for (size_t at = 0, width; at < original.len; at += width) {
+        uint32_t c;
+        width = kl_utf8_char(kl_slice_from(original, at), &c);
+        if (is_space(b, c)) {
+            memset(copy + at, ' ', width);
+        } else {
+            memcpy(copy + at, original.ptr + at, width);
+        }
+    }
+
+    b->text = kl_slice(copy, original.len);
+    enum kl_rc rc = parse_web(b, ret);
+    b->text = original;
+    return rc;
 }
 
 /* ---- formula ---- */
@@ -329,7 +378,7 @@ enum kl_rc kl_text__parse(struct kl_text__builder *b, struct kl_text__part *ret)
     case KL_TEXT_SEARCH:
     case KL_TEXT_WEB:
     case KL_TEXT_QUESTION:
-        return parse_web(b, ret);
+        return parse_web_with_any_spaces(b, ret);
     case KL_TEXT_PLAIN:
         return add_words(b, b->text, KL_TEXT__AND, KL_TEXT_WHOLE, ret);
     case KL_TEXT_PHRASE:

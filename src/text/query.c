@@ -122,6 +122,7 @@ static void chain_terms(struct kl_text_query *q) {
 static enum kl_rc finish_query(struct kl_text__builder *b, uint32_t root) {
     struct kl_text_query *q = b->query;
     q->root = root;
+    q->reading = b->syntax == KL_TEXT_SEARCH ? KL_TEXT_FOLDED : KL_TEXT_BOTH;
     q->nodes = KL_ARENA_ARRAY(&q->arena, struct kl_text__node, q->n_nodes + 1);
     q->terms = KL_ARENA_ARRAY(&q->arena, struct kl_text__term, q->n_terms + 1);
     if (!q->nodes || !q->terms) {

@@ -5,6 +5,11 @@
  * is also found by `example`. In scripts that are written without spaces (Chinese, Japanese, Thai, ...), each character
  * is a word, and sequences are found as phrases too.
  *
+ * Folding. A search converts each word to NFKC, and drops the marks of Arabic and Hebrew. Each Hangul syllable is also
+ * a word, and a Thai letter keeps its marks. The text is split first, so that a symbol never becomes part of a word.
+ * The PostgreSQL-compatible functions do none of this. Their results are stored in columns and indexes, so the unfolded
+ * words must never change.
+ *
  * Accents. "cafe" finds "café", because an accented word has a second stem, that of the unaccented word. The
  * PostgreSQL-compatible functions use only the first stem.
  *
@@ -24,6 +29,7 @@
 
 #define KL_TEXT_WORD_BYTES 128
 #define KL_TEXT_STEM_BYTES (KL_TEXT_WORD_BYTES + 16) /* in some languages, stemming can make a word longer */
+#define KL_TEXT_FOLDED_BYTES 1100                    /* the space for a folded word before it is truncated */
 #define KL_TEXT_QUERY_WORDS 256
 #define KL_TEXT_QUERY_BYTES ((size_t)256 << 10) /* a longer query is rejected, except that a question is truncated */
 
@@ -36,6 +42,12 @@ const char *kl_text_language_name(int language);
 #define KL_TEXT_SIMPLE 0
 
 /* ---- words ---- */
+enum kl_text_reading {
+    KL_TEXT_UNFOLDED, /* the words of a tsvector */
+    KL_TEXT_FOLDED,   /* the words of a search */
+    /* The folded words, and then, if they may differ, the unfolded ones. No phrase can span the two. */
+    KL_TEXT_BOTH
+};
 struct kl_text_word {        /* the slices are valid until the next word is read */
     struct kl_slice stem;    /* the stem, which PostgreSQL calls the lexeme */
     struct kl_slice plain;   /* stem of the word without its accents; equal to `stem` if the word has none */
@@ -44,7 +56,7 @@ struct kl_text_word {        /* the slices are valid until the next word is read
     bool stop, accents;
     bool is_skipped; /* it is a stop word even without its accents, so that no search can need it */
     uint8_t weight;  /* from 0 for D to 3 for A; always 0 unless the word comes from a tsvector */
-    size_t from, to; /* byte range of the word in the document */
+    size_t from, to; /* byte range of the word in the document; the words that one character folds to share it */
 };
 struct kl_text_reader {
     struct kl_slice text;
@@ -52,16 +64,22 @@ struct kl_text_reader {
     size_t checked_to; /* the offset up to which the reader advances without checking `steps` */
     int language;
     uint32_t position;
-    bool bound; /* this word and the previous one are parts of one email address, host name or path */
+    enum kl_text_reading reading;
+    bool differs;      /* the folded words so far may differ from the unfolded ones */
+    bool is_rereading; /* KL_TEXT_BOTH has reached the unfolded words */
+    bool bound;        /* this word and the previous one are parts of one email address, host name or path */
     /* Optional table of 256 flags. A word whose first byte is not flagged is skipped like a stop word. */
     const uint8_t *first;
     /* Optional budget. When it is exhausted, even within a word, the reader skips the rest of the text. The caller
      * must therefore check the budget after the last word. */
     struct kl_steps *steps;
     char word[KL_TEXT_WORD_BYTES + 4], written[KL_TEXT_WORD_BYTES + 4], stem[KL_TEXT_STEM_BYTES];
+    /* The folded form of the text from `word_from` to `at`. It can have several words, and is read up to folded_at. */
+    size_t word_from, folded_at, folded_len;
+    char folded[KL_TEXT_FOLDED_BYTES];
 };
 /* Initializes a reader that splits `text` into words. The reader borrows the text. */
-void kl_text_read(struct kl_text_reader *r, int language, struct kl_slice text);
+void kl_text_read(struct kl_text_reader *r, int language, enum kl_text_reading reading, struct kl_slice text);
 /* Reads the next word, which may be a stop word. Returns false at the end. */
 bool kl_text_next(struct kl_text_reader *r, struct kl_text_word *ret);
 
@@ -69,12 +87,12 @@ bool kl_text_next(struct kl_text_reader *r, struct kl_text_word *ret);
 enum kl_text_syntax {
     KL_TEXT_WEB, /* web search syntax: invoice -draft "net 30" or receipt; invo* matches a prefix of a stem */
     /* Like KL_TEXT_WEB, but one matching word suffices, because a relevant document repeats few words of a
-     * natural-language question. */
+     * natural-language question. It has each token both folded and unfolded, to suit strings and tsvectors. */
     KL_TEXT_QUESTION,
     KL_TEXT_PLAIN,   /* all words must occur */
     KL_TEXT_PHRASE,  /* the words must occur consecutively */
     KL_TEXT_FORMULA, /* tsquery syntax: & | ! <-> <2> ( ) and invo:* */
-    /* for search boxes: like WEB, but ignores accents, and sett* matches a prefix of the unstemmed word */
+    /* for search boxes: like WEB, but folds, ignores accents, and sett* matches a prefix of the unstemmed word */
     KL_TEXT_SEARCH
 };
 struct kl_text_query;
@@ -94,8 +112,8 @@ void kl_text_query_print(const struct kl_text_query *q, struct kl_buf *out);
 /* Works like kl_text_query_get for the output of kl_text_query_print, whose words are not stemmed again. */
 enum kl_rc kl_text_query_stored(struct kl_slice printed, struct kl_text_query **ret, struct kl_err *err);
 
-/* Sets *ret to true if the document matches the query. Like all functions below that take `steps`, it charges its work
- * to that budget, which limits CPU use. */
+/* Sets *ret to true if the document matches the query. KL_TEXT_SEARCH finds the folded words, and other queries find
+ * both kinds. Like all functions below that take `steps`, it charges its work to that budget, which limits CPU use. */
 enum kl_rc kl_text_match(
     struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps, bool *ret, struct kl_err *err);
 /* Appends the words of a document in PostgreSQL's tsvector format, such as 'invoic':3 'net':1,8. */
@@ -155,7 +173,8 @@ struct kl_text_marks {
     uint32_t max_fragments;    /* if not 0, returns up to this many excerpts; requires max_words */
     struct kl_slice delimiter; /* separates those excerpts */
 };
-/* Appends the excerpt of a document that best matches the query, with the matching words marked. */
+/* Appends the excerpt of a document that best matches the query, with the matching words marked. A word of a phrase is
+ * marked only where the phrase occurs. */
 enum kl_rc kl_text_highlight(struct kl_text_query *q, int language, struct kl_slice text, const struct kl_text_marks *m,
     struct kl_steps *steps, struct kl_buf *out, struct kl_err *err);
 /* Works like kl_text_highlight, but selects the excerpt as PostgreSQL's ts_headline does. */

@@ -10,7 +10,8 @@ static void add_words(struct kl_tsvector_builder *b, int language, struct kl_sli
     struct kl_text_reader r;
     struct kl_text_word w;
     uint32_t start = *end;
-    for (kl_text__read_document(&r, language, text, kl_steps_current()); !b->failed && kl_text_next(&r, &w);) {
+    for (kl_text__read_document(&r, language, KL_TEXT_UNFOLDED, text, kl_steps_current());
+         !b->failed && kl_text_next(&r, &w);) {
         b->failed = kl_text__poll(NULL, kl_steps_current(), NULL) != KL_OK;
         *end = start + w.position;
         if (!w.stop && w.stem.len > 0) {

@@ -1,6 +1,6 @@
 /* Fuzzes text search with arbitrary documents and queries. A printed query must parse back to the same query, a
- * document without accents must match exactly when its vector does, and a highlighted passage must be valid UTF-8 of
- * bounded size.
+ * document without accents or foldable words must match exactly when its vector does, and a highlighted passage must be
+ * valid UTF-8 of bounded size.
  *
  * Input: u8 syntax | u8 language | u8 length, query | text. */
 #include "text/text.h"
@@ -33,12 +33,13 @@ static void check_print(const struct kl_text_query *q) {
     kl_buf_deinit(&twice);
 }
 
-static bool has_accents(struct kl_slice text) {
+/* Returns true if the text has a word with accents, or one that folding may change. */
+static bool has_variants(struct kl_slice text) {
     struct kl_text_reader r;
     struct kl_text_word w = {0};
-    for (kl_text_read(&r, KL_TEXT_SIMPLE, text); !w.accents && kl_text_next(&r, &w);) {
+    for (kl_text_read(&r, KL_TEXT_SIMPLE, KL_TEXT_FOLDED, text); !w.accents && kl_text_next(&r, &w);) {
     }
-    return w.accents;
+    return w.accents || r.differs;
 }
 
 /* Matches, ranks and highlights the text. If `same` is set, the text and its vector must give the same match result. */
@@ -85,7 +86,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         KL_ASSERT(rc == KL_OK || (syntax == KL_TEXT_FORMULA && err.msg[0]));
         if (rc == KL_OK) {
             check_print(q);
-            search(q, language, text, syntax != KL_TEXT_SEARCH && !has_accents(text));
+            search(q, language, text, syntax != KL_TEXT_SEARCH && !has_variants(text));
         }
         kl_text_query_free(q);
     }

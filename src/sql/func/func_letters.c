@@ -1,6 +1,7 @@
-/* String functions that work on characters: case conversion, trimming, padding, translation and code points. Strings
- * are UTF-8, and case conversion uses the tables of base/text/letters.c. */
+/* String functions that work on characters: case conversion, normalization, trimming, padding, translation and code
+ * points. Strings are UTF-8, and case conversion uses the tables of base/text/letters.c. */
 #include "sql/func/family.h"
+#include "text/normalize.h"
 
 #define CHARACTER_STEPS 10 /* CPU steps charged for decoding and converting a character */
 
@@ -35,6 +36,24 @@ static enum kl_rc map_case(
 enum kl_rc kl_func__lower(KL_FUNC_ARGS) { return map_case(ev, kl_val_slice(&args[0]), false, ret, err); }
 
 enum kl_rc kl_func__upper(KL_FUNC_ARGS) { return map_case(ev, kl_val_slice(&args[0]), true, ret, err); }
+
+enum kl_rc kl_func__normalize(KL_FUNC_ARGS) {
+    static const struct {
+        const char *name;
+        struct kl_text_form form;
+    } forms[] = {{"NFC", {.is_composed = true}}, {"NFD", {0}}, {"NFKC", {.is_composed = true, .is_compatible = true}},
+        {"NFKD", {.is_compatible = true}}};
+    const struct kl_slice name = e->n_args > 1 ? kl_val_slice(&args[1]) : KL_S("NFC");
+    for (size_t i = 0; i < KL_LEN(forms); i++) {
+        if (kl_slice_ieq_str(name, forms[i].name)) {
+            struct kl_buf out = kl_func__buf(ev);
+            kl_text_normalize(kl_val_slice(&args[0]), forms[i].form, &out);
+            return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
+        }
+    }
+    return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "invalid normalization form: %.*s",
+        KL_FMT(kl_utf8_cut(name, 64)));
+}
 
 enum kl_rc kl_func__initcap(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);

@@ -6,10 +6,15 @@
  *   scope | index id | 3 | prefix | 0 | rest      -> the stem `prefix | rest`, which has a written form that begins
  *                                                    with that prefix and that text_prune.c has removed (format 29)
  *   scope | index id | 0                          -> version u8 (3), then varints: the last indexed _seq, the number
- *                                                    of rows added, and the number at which to count the live rows
+ *                                                    of rows added, and the number at which to count the live rows;
+ *                                                    then u8 (1) if a text index has the folded words (format 29)
  *
- * Indexed words are stems. A word with accents is indexed both with and without them (text/text.h). If the stored
- * version differs, all rows are added again, and the existing entries remain valid.
+ * Indexed words are stems. A word is indexed both folded and unfolded, and with and without its accents (text/text.h).
+ * If the stored version differs, all rows are added again, and the existing entries remain valid.
+ *
+ * A text index without the folded words counts as empty, and the next extension clears and rebuilds it. That need not
+ * wait for CLUSTER UPGRADE. A server of format 28 finds all of its own words in the new entries, and ignores the last
+ * byte of the state record. If it adds rows, it omits that byte, which makes the index outdated again.
  *
  * A word of a GIN index is the 1-based position of a part of its key, followed by a term of that part (sql/plan/gin.h).
  * If an expression fails for a row, or computing its terms exceeds a user's memory, the row is listed under the empty
@@ -78,7 +83,7 @@ struct kl_slice kl__text_gin_word(uint8_t column, struct kl_slice term, char sto
 /* ---- reading ---- */
 
 enum kl_rc kl__text_read_state(
-    const struct kl__partition *p, uint32_t index, struct kl__text_state *ret, struct kl_err *err) {
+    const struct kl__partition *p, uint32_t index, bool has_words, struct kl__text_state *ret, struct kl_err *err) {
     struct kl_key k;
     struct kl_pinned value = {0};
     struct kl_buf copy = {0};
@@ -98,7 +103,10 @@ enum kl_rc kl__text_read_state(
     struct kl__text_state s = {.upto = (int64_t)kl_read_varint(&r)};
     s.added = kl_read_varint(&r);
     s.recount_at = kl_read_varint(&r);
-    *ret = !r.failed && version == KL__TEXT_VERSION ? s : *ret;
+    if (!r.failed && version == KL__TEXT_VERSION) {
+        ret->is_outdated = has_words && kl_read_u8(&r) != KL__TEXT_HAS_FOLDED;
+        *ret = ret->is_outdated ? *ret : s;
+    }
     kl_pinned_release(&value);
     kl_buf_deinit(&copy);
     return KL_OK;
@@ -335,7 +343,7 @@ static enum kl_rc find_within(struct kl_engine *e, const struct kl_scan *scan, c
     if (scan->view != NULL || !scan->plan_checked) {
         KL_TRY(kl__index_still_ready(e, scan->table->id, l.index));
     }
-    KL_TRY(kl__text_read_state(&l.partition, l.index, &state, err));
+    KL_TRY(kl__text_read_state(&l.partition, l.index, kl_gin_condition_of(search) == NULL, &state, err));
     l.upto = state.upto;
     bool is_visible;
     KL_TRY(test_policies(scan, ev->arena, &is_visible, err));

@@ -95,6 +95,7 @@ struct extension {
     struct kl_charge charge;
     size_t word_bytes;     /* memory of the words and postings, which is included in `charge` */
     bool has_spilled;      /* some words of this step have already been written */
+    bool is_cleared;       /* this step has removed the entries that its snapshot still has */
     struct kl_map by_stem; /* maps a stem to its 1-based index in `words` */
     /* maps a written form that differs from its stem to the stem's 1-based index in `words` */
     struct kl_map by_written;
@@ -170,7 +171,7 @@ static void add_posting(struct extension *x, struct word *word) {
 static enum kl_rc add_text(struct extension *x, int language, struct kl_slice text) {
     struct kl_text_reader r;
     struct kl_text_word w;
-    for (kl_text_read(&r, language, text); kl_text_next(&r, &w);) {
+    for (kl_text_read(&r, language, KL_TEXT_BOTH, text); kl_text_next(&r, &w);) {
         if (w.is_skipped) {
             continue;
         }
@@ -422,6 +423,9 @@ static enum kl_rc put_written(struct extension *x, struct kl_slice written, stru
     struct kl_key key;
     struct kl_pinned known;
     kl__text_word_key(&key, &x->scope, x->index, KL__TEXT_WRITTEN, written, true, 0);
+    if (x->is_cleared) {
+        return put(x, &key, stem);
+    }
     enum kl_rc rc = kl_kv_get(x->engine->options.store, x->snap, KL_CF_IDX, kl_key_view(&key), &known, &x->err);
     if (rc == KL_OK) {
         kl_pinned_release(&known);
@@ -429,14 +433,17 @@ static enum kl_rc put_written(struct extension *x, struct kl_slice written, stru
     return rc == KL_E_NOT_FOUND ? put(x, &key, stem) : rc;
 }
 
-static enum kl_rc put_state(struct extension *x) {
+static enum kl_rc put_state(struct extension *x, const struct kl_index *ix) {
     struct kl_key key;
     kl_auto_buf record = {0};
     kl_buf_u8(&record, KL__TEXT_VERSION);
-    struct kl__text_state s = {x->upto, x->state.added + x->n_rows, x->state.recount_at};
+    struct kl__text_state s = {.upto = x->upto, .added = x->state.added + x->n_rows, .recount_at = x->state.recount_at};
     kl_buf_varint(&record, (uint64_t)s.upto);
     kl_buf_varint(&record, s.added);
     kl_buf_varint(&record, s.recount_at ? s.recount_at : 2 * s.added + FIRST_COUNT);
+    if (kl_index_has_words(ix)) {
+        kl_buf_u8(&record, KL__TEXT_HAS_FOLDED);
+    }
     kl__text_state_key(&key, &x->scope, x->index);
     KL_TRY(put(x, &key, kl_buf_view(&record)));
     return x->n_puts ? send_puts(x) : KL_OK;
@@ -489,8 +496,17 @@ static const struct kl_index *refresh_table(struct extension *x) {
     return t ? kl_table_index(t, x->index) : NULL;
 }
 
-/* Clears the index so that it is rebuilt, if most of the indexed rows have been deleted. The entries are removed
- * atomically, so a search sees either the complete old index or an empty one. */
+/* Clears the index so that it is rebuilt. The entries are removed atomically, so a search sees either the complete old
+ * index or an empty one. */
+static enum kl_rc clear(struct extension *x, const char *reason) {
+    kl_log_info(
+        TARGET, "rebuilding text index %u of table \"%s\" because %s", x->index, x->table->qualified.ptr, reason);
+    x->state = (struct kl__text_state){0};
+    x->is_cleared = true;
+    return kl__remove_partition(x->engine, KL_CF_IDX, &x->scope, x->index, &x->err);
+}
+
+/* Clears the index if most of the indexed rows have been deleted. */
 static enum kl_rc clear_if_mostly_dead(struct extension *x) {
     uint64_t live;
     if (x->state.upto == 0 || x->state.added < x->state.recount_at) {
@@ -507,10 +523,7 @@ static enum kl_rc clear_if_mostly_dead(struct extension *x) {
     if (x->state.added <= 2 * live + FIRST_COUNT / 2) {
         return KL_OK;
     }
-    kl_log_info(TARGET, "rebuilding text index %u of table \"%s\" because most of its rows were deleted", x->index,
-        x->table->qualified.ptr);
-    x->state = (struct kl__text_state){0};
-    return kl__remove_partition(x->engine, KL_CF_IDX, &x->scope, x->index, &x->err);
+    return clear(x, "most of its rows were deleted");
 }
 
 /* Unregisters the indexing task and frees it. */
@@ -540,8 +553,9 @@ static enum kl_rc index_batch(struct extension *x) {
     if (ix == NULL) {
         return KL_E_NOT_FOUND;
     }
-    KL_TRY(kl__text_read_state(&p, x->index, &x->state, &x->err));
-    KL_TRY(clear_if_mostly_dead(x));
+    KL_TRY(kl__text_read_state(&p, x->index, kl_index_has_words(ix), &x->state, &x->err));
+    x->is_cleared = false;
+    KL_TRY(x->state.is_outdated ? clear(x, "an earlier version has written it") : clear_if_mostly_dead(x));
 
     x->upto = x->state.upto;
     x->n_rows = 0;
@@ -554,7 +568,7 @@ static enum kl_rc index_batch(struct extension *x) {
 
     /* The state record is written last, because it marks the rows as indexed. */
     KL_TRY(put_words(x));
-    return put_state(x);
+    return put_state(x, ix);
 }
 
 static enum kl_rc step(struct extension *x) {

@@ -7,6 +7,7 @@
 #include "text/text.h"
 
 #define KL__TEXT_VERSION 3
+#define KL__TEXT_HAS_FOLDED 1 /* the last byte of the state record of a text index that has the folded words */
 /* These key bytes mark an index entry as a word's postings, a written form's stem, or a shared prefix's stem. */
 #define KL__TEXT_WORD 1
 #define KL__TEXT_WRITTEN 2
@@ -20,14 +21,15 @@ struct kl__text_state {
     int64_t upto; /* last indexed _seq; 0 if the index is empty or has a different format version */
     /* number of rows added, and the value of `added` at which live rows are next counted */
     uint64_t added, recount_at;
+    bool is_outdated; /* a text index lacks the folded words, and must be rebuilt; the other fields are then 0 */
 };
 
 /* Builds the key of the state record. */
 void kl__text_state_key(struct kl_key *k, const struct kl_scope *scope, uint32_t index);
 /* Reads the index's state record. Returns a zeroed state if the record is missing, malformed or has a different
- * version. */
+ * version. `has_words` is false for a GIN index. */
 enum kl_rc kl__text_read_state(
-    const struct kl__partition *p, uint32_t index, struct kl__text_state *ret, struct kl_err *err);
+    const struct kl__partition *p, uint32_t index, bool has_words, struct kl__text_state *ret, struct kl_err *err);
 /* Builds the key of a word or written form. If `whole` is false, the terminator is omitted, so the key is a prefix of
  * all words that start with `word`. */
 void kl__text_word_key(struct kl_key *k, const struct kl_scope *scope, uint32_t index, char kind, struct kl_slice word,

@@ -6,6 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "text/normalize.h"
 #include "text/terms.h"
 
 #include <math.h>
@@ -105,6 +106,42 @@ static void scripts_without_blanks_are_found_by_any_part(void **state) {
     assert_true(matches(KL_TEXT_SIMPLE, KL_TEXT_WEB, "東京", "私は東京に住んでいます"));
     assert_false(matches(KL_TEXT_SIMPLE, KL_TEXT_WEB, "京東", "私は東京に住んでいます"));
     assert_true(matches(KL_TEXT_SIMPLE, KL_TEXT_WEB, "กรุง", "ฉันอยู่กรุงเทพ"));
+}
+
+static void put_words(enum kl_text_reading reading, struct kl_slice text, struct kl_buf *out) {
+    struct kl_text_reader r;
+    struct kl_text_word w;
+    kl_buf_clear(out);
+    for (kl_text_read(&r, KL_TEXT_SIMPLE, reading, text); kl_text_next(&r, &w);) {
+        kl_buf_printf(out, "%.*s ", KL_FMT(w.stem));
+    }
+}
+
+/* Checks the ranges of words.c against the library, for each letter and for the letter twice. An index must also have
+ * the unfolded words. */
+static void every_letter_has_the_words_of_its_decomposition(void **state) {
+    kl_auto_buf text = {0}, decomposed = {0}, got = {0}, want = {0};
+    int wrong = 0;
+    for (uint32_t c = 0x80; c < 0x30000; c++) {
+        kl_buf_clear(&text);
+        for (int n = 1; n <= 2 && kl_utf8_is(c, KL_LETTER_ALPHA) && !kl_utf8_is(c, KL_LETTER_COMBINING); n++) {
+            kl_utf8_put(&text, c);
+            kl_buf_clear(&decomposed);
+            kl_text_normalize(kl_buf_view(&text), (struct kl_text_form){.is_compatible = n == 1}, &decomposed);
+            put_words(KL_TEXT_FOLDED, kl_buf_view(&decomposed), &want);
+            put_words(KL_TEXT_FOLDED, kl_buf_view(&text), &got);
+            bool is_right = kl_slice_eq(kl_buf_view(&got), kl_buf_view(&want));
+
+            put_words(KL_TEXT_UNFOLDED, kl_buf_view(&text), &want);
+            put_words(KL_TEXT_BOTH, kl_buf_view(&text), &got);
+            is_right &= got.len >= want.len && memcmp(got.data + got.len - want.len, want.data, want.len) == 0;
+            if (!is_right) {
+                print_error("U+%04X, %d times\n", c, n);
+                wrong++;
+            }
+        }
+    }
+    assert_int_equal(wrong, 0);
 }
 
 static bool searches(const char *query, const char *text) {
@@ -240,7 +277,7 @@ static enum kl_rc find_word(
         struct kl_text_reader r;
         struct kl_text_word w;
         bool has = false;
-        for (kl_text_read(&r, language("english"), kl_buf_view(&texts[i])); kl_text_next(&r, &w);) {
+        for (kl_text_read(&r, language("english"), KL_TEXT_BOTH, kl_buf_view(&texts[i])); kl_text_next(&r, &w);) {
             bool is;
             if (part == KL_TEXT_WRITTEN) {
                 is = kl_slice_starts_with(w.written, word);
@@ -342,6 +379,7 @@ int main(void) {
         cmocka_unit_test(results_match_postgresql),
         cmocka_unit_test(addresses_are_found_whole_and_by_their_parts),
         cmocka_unit_test(scripts_without_blanks_are_found_by_any_part),
+        cmocka_unit_test(every_letter_has_the_words_of_its_decomposition),
         cmocka_unit_test(every_prefix_finds_the_word),
         cmocka_unit_test(accents_do_not_matter),
         cmocka_unit_test(bm25_ranks_by_frequency_and_length),

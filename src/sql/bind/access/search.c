@@ -46,7 +46,7 @@ static bool is_blank(const struct cover *c, const struct kl_expr *e, bool separa
         return is_trusted(c, e);
     }
     struct kl_slice text = kl_val_slice(&e->value);
-    kl_text_read(&r, KL_TEXT_SIMPLE, text);
+    kl_text_read(&r, KL_TEXT_SIMPLE, KL_TEXT_BOTH, text);
     return !kl_text_next(&r, &w) && (!separates || (text.len && memchr(text.ptr, ' ', text.len)));
 }
 
