@@ -10,6 +10,7 @@
 #include "sql/command/show_create.h"
 #include "storage/archive/archive.h"
 #include "storage/files/storages.h"
+#include "storage/index/text.h"
 #include "system/system_internal.h"
 
 /* Counts the tables of a namespace that the session may query. */
@@ -296,16 +297,30 @@ static void index_row(struct kl__sys *r, const struct kl_table *t, const char *n
     kl_buf_deinit(&b);
 }
 
-static void index_state(struct kl__sys *r, bool unique, bool primary, const char *state, int64_t created_us) {
+static void index_state(struct kl__sys *r, bool unique, bool primary, struct kl_slice state, int64_t created_us) {
     kl__sys_bool(r, unique);
     kl__sys_bool(r, primary);
-    kl__sys_text(r, state);
+    kl__sys_copy(r, KL_T_TEXT, state);
     kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, created_us));
 }
 
+/* Appends the state of an index. Only administrators see the lag of a text index, which counts other users' rows. */
+static enum kl_rc describe_state(const struct kl__sys *r, const struct kl_table *t, const struct kl_index *ix,
+    struct kl_buf *out, struct kl_err *err) {
+    struct kl__text_lag lag = {0};
+    if (ix->method == KL_INDEX_TEXT && ix->state == KL_INDEX_READY && kl_role_is_admin(r->session->role)) {
+        KL_TRY(kl__text_measure_lag(r->engine, (struct kl_table *)t, ix, r->until, &lag, err));
+    }
+    if (lag.rows > 0) {
+        kl_buf_printf(out, "%s%llu rows behind", lag.is_partial ? "at least " : "", (unsigned long long)lag.rows);
+    } else {
+        kl_buf_puts(out, ix->state == KL_INDEX_READY ? "ready" : "building");
+    }
+    return KL_OK;
+}
+
 /* Fills system.indexes with the primary key and the indexes of each USER and SHARED table. */
-static void put_indexes(struct kl__sys *r) {
-    static const char *const states[] = {[KL_INDEX_BUILDING] = "building", [KL_INDEX_READY] = "ready"};
+static enum kl_rc put_indexes(struct kl__sys *r, struct kl_err *err) {
     const struct kl_table *t;
     for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         if (!kl_table_is_stored(t)) {
@@ -313,16 +328,20 @@ static void put_indexes(struct kl__sys *r) {
         }
         if (t->n_pk > 0) {
             index_row(r, t, t->pk_name, NULL);
-            index_state(r, true, true, "ready", t->created_us);
+            index_state(r, true, true, KL_S("ready"), t->created_us);
             kl__sys_text(r, kl_index_method_name(KL_INDEX_BTREE));
         }
         for (size_t k = 0; k < t->n_indexes; k++) {
             const struct kl_index *ix = &t->indexes[k];
+            char storage[64];
+            struct kl_buf state = kl_buf_on(storage, sizeof(storage));
+            KL_TRY(describe_state(r, t, ix, &state, err));
             index_row(r, t, ix->name, ix);
-            index_state(r, ix->unique, false, states[ix->state], ix->created_us);
+            index_state(r, ix->unique, false, kl_buf_view(&state), ix->created_us);
             kl__sys_text(r, kl_index_is_gin(ix) ? KL_GIN_OPTION : kl_index_method_name(ix->method));
         }
     }
+    return KL_OK;
 }
 
 /* ---- policies ---- */
@@ -428,8 +447,7 @@ enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *
         put_sequences(r);
         return KL_OK;
     case KL_SYS_INDEXES:
-        put_indexes(r);
-        return KL_OK;
+        return put_indexes(r, err);
     case KL_SYS_ENUMS:
         put_enums(r);
         return KL_OK;

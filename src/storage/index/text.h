@@ -25,6 +25,15 @@ enum kl_rc kl__text_build(struct kl_engine *e, struct kl_table *t, const struct 
 enum kl_rc kl__text_prune(struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, uint32_t index,
     const struct kl_deadline *until, struct kl_err *err);
 
+struct kl__text_lag {
+    uint64_t rows;   /* approximate, because it includes deleted rows, and all rows of a partly indexed segment */
+    bool is_partial; /* counting has stopped at a limit */
+};
+/* Counts the unindexed rows of this node's partitions, except for those of partitions that have only a few. The work is
+ * limited, but too long for an event loop. `until` may be NULL. */
+enum kl_rc kl__text_measure_lag(struct kl_engine *e, struct kl_table *t, const struct kl_index *ix,
+    const struct kl_deadline *until, struct kl__text_lag *ret, struct kl_err *err);
+
 /* Finds the candidate rows of scan->table for a text search: the _seq values that the index lists, in ascending order,
  * plus all rows after ret->upto, which are not indexed yet. Requires scan->snap or scan->batch. If many rows are not
  * indexed, schedules an extension of the index in the query pool. Returns KL_E_NOT_FOUND if the index cannot help

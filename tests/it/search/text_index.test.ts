@@ -273,3 +273,29 @@ test('invalid text indexes are rejected', async () => {
   await root.fail(`CREATE INDEX u ON x.t USING text (body) WITH (language = 'klingon')`, undefined, /klingon/);
   await root.fail('CREATE INDEX u ON x.t USING text (body) WITH (stemmer = 1)', undefined, /language/);
 });
+
+test('system.indexes shows administrators how far a text index is behind', {
+  singleGroup: 'exact output',
+}, async () => {
+  const root = server.root();
+  const [cy, di] = [await server.createUser('cy'), await server.createUser('di')];
+  const stateFor = async (client: Client) =>
+    (await client.objects('SHOW INDEXES FROM x.lag')).find((row) => row.method === 'text')!.state;
+  const insert = (client: Client, from: number, to: number) =>
+    client.ok(`INSERT INTO x.lag SELECT i, 'word' FROM generate_series(${from}, ${to}) g(i)`);
+  await root.all('CREATE USER TABLE x.lag (id INT PRIMARY KEY, body TEXT); CREATE INDEX ON x.lag USING text (body)');
+  await insert(cy, 1, 255);
+  assert.equal(await stateFor(root), 'ready');
+
+  await insert(cy, 256, 600);
+  await flush(root, 'x.lag');
+  await insert(cy, 601, 700);
+  await insert(di, 1, 300);
+  assert.equal(await stateFor(root), '1000 rows behind');
+  assert.equal(await stateFor(di), 'ready', "the state must not reveal another user's rows");
+
+  await eventually(async () => {
+    await cy.rows(`SELECT id FROM x.lag WHERE body @@ 'other'`);
+    assert.equal(await stateFor(root), '300 rows behind');
+  });
+});

@@ -9,6 +9,8 @@ import { eventually } from '../lib/random.js';
 import { makeStorageDir, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
+const STATE = `SELECT state FROM system.indexes WHERE index_name = 'notes_words'`;
+
 /** Conditions on the rows of unfolded_index.sql. Each matches the ten rows whose id ends in `sample`. */
 const searches: [condition: string, sample: number][] = [
   [`body @@ '회의'`, 0],
@@ -42,6 +44,8 @@ test('an index without the folded words is rebuilt, also after a crash', async (
   const notesRead = () => rowsRead(server, `s.notes WHERE body @@ 'invoice'`);
   assert.equal(await rowsRead(server, `s.vectors WHERE words @@ to_tsquery('회의는')`), 10, 'a GIN index stays valid');
 
+  assert.equal(await server.root().value(STATE), '1000 rows behind');
+
   // The first search finds the old entries, and the point is reached after they have been removed.
   const rebuild = await hold([server], 'index.postings');
   await assertSearches(server);
@@ -58,6 +62,7 @@ test('an index without the folded words is rebuilt, also after a crash', async (
 
   await server.restart();
   assert.equal(await notesRead(), 10);
+  assert.equal(await server.root().value(STATE), 'ready');
   await server.stop();
   assert.match(checkData(server.dataDir), /no problems/);
 });
