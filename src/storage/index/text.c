@@ -35,6 +35,7 @@
 #include "sql/plan/hidden_rows.h"
 #include "sql/plan/policy_filter.h"
 #include "storage/index/text_internal.h"
+#include "storage/scan/deterministic.h"
 #include "storage/scan/path_stats.h"
 #include "storage/scan/policy_state.h"
 #include "storage/scan/tiers.h"
@@ -46,6 +47,10 @@
 #define SEEK_STEPS 2000    /* CPU steps charged for finding a posting list */
 /* A term with longer lists is so frequent that an ordered index scan is likely to reach its LIMIT sooner. */
 #define ORDERED_BYTES ((size_t)16 << 10)
+#define FEW_ROWS 64                  /* a path with at most this many entries is read without trying a search */
+#define ROW_BYTES 256                /* reading one row costs about as much as reading this much of a posting list */
+#define BRIEF_COUNT 512              /* limit for counting a path's entries if a long count would cost too much */
+#define FULL_COUNT 65536             /* the limit in other cases */
 #define LOOP_BLOCKS 16               /* maximum blocks that a search may read on an event loop or a writer */
 #define SORT_IDS ((size_t)256 << 10) /* number of row ids that a prefix search collects before it removes duplicates */
 
@@ -366,26 +371,82 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
     return find_within(e, scan, search, SIZE_MAX, ev, ret, err);
 }
 
-enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+/* ---- competing with another access path ---- */
+
+/* Works like kl__text_find for the alternative of a path that has an equality. Returns KL_E_NOT_FOUND if the path reads
+ * fewer rows. Each side limits the work that is spent on the other. */
+static enum kl_rc find_if_cheaper(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl__found *ret, struct kl_err *err) {
+    const struct kl_access_search *search = kl__search_alternative(path)->search;
+    const bool stops_early = path->ordered && path->limit != NULL;
+    const uint64_t max_count = stops_early || !kl__limits(scan->thread)->may_wait ? BRIEF_COUNT : FULL_COUNT;
+    uint64_t rows = 0;
+    if (kl__scan_is_deterministic(scan)) {
+        return KL_E_NOT_FOUND;
+    }
+    bool is_counted = kl__path_rows(e, scan, path, ev, FEW_ROWS + 1, &rows);
+    if (is_counted && rows <= FEW_ROWS) {
+        return KL_E_NOT_FOUND;
+    }
+
+    enum kl_rc rc = find_within(e, scan, search, ORDERED_BYTES, ev, ret, err);
+    if (rc == KL_E_NOT_FOUND && !stops_early) {
+        is_counted = is_counted || kl__path_rows(e, scan, path, ev, max_count, &rows);
+        rc = find_within(e, scan, search, is_counted ? rows * ROW_BYTES : SIZE_MAX, ev, ret, err);
+    }
+    KL_TRY(rc);
+    if (ret->upto == 0) {
+        return KL_E_NOT_FOUND;
+    }
+
+    /* The search also reads all rows that are not indexed yet. */
+    const struct kl__partition p = kl__partition_of(e, scan);
+    const bool is_behind = kl__is_tail_long(&p, ret->upto, KL__TEXT_TAIL_ROWS);
+    const uint64_t enough = is_behind ? max_count : KL_MIN(ret->n + KL__TEXT_TAIL_ROWS, max_count);
+    if (!is_counted && !kl__path_rows(e, scan, path, ev, enough, &rows)) {
+        return is_behind && kl__is_tail_long(&p, ret->upto, enough) ? KL_E_NOT_FOUND : KL_OK;
+    }
+    return rows <= ret->n || kl__is_tail_long(&p, ret->upto, KL_MIN(rows - ret->n, max_count)) ? KL_E_NOT_FOUND : KL_OK;
+}
+
+static enum kl_rc open_found(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    const struct kl__found *found, struct kl_source **ret, struct kl_err *err) {
+    struct kl_scan rows = *scan;
+    rows.newest_likely = path->newest_likely;
+    return kl__scan_found(e, &rows, found, ret, err);
+}
+
+/* Opens a path whose alternative is a search, or that search if it is cheaper. */
+static enum kl_rc open_cheaper(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    const struct kl_access_path *other = kl__search_alternative(path);
     struct kl__found *found = KL_ARENA_NEW(scan->arena, struct kl__found);
     KL_TRY_ALLOC(found, err);
-    if (path->search == NULL) {
-        enum kl_rc rc = find_within(e, scan, kl__search_alternative(path)->search, ORDERED_BYTES, ev, found, err);
-        if (rc == KL_OK && found->upto > 0) {
-            return kl__scan_ranges_or_found(e, scan, path, ev, found, ret, err);
-        }
+    enum kl_rc rc = path->score >= KL_SCORE_EQUAL ? find_if_cheaper(e, scan, path, ev, found, err)
+                                                  : find_within(e, scan, other->search, ORDERED_BYTES, ev, found, err);
+    if (rc != KL_OK || found->upto == 0) {
         KL_TRY(kl_ignore_missing(rc));
         return kl__open_path(e, scan, path, ev, NULL, ret, err);
     }
+    if (path->ordered || path->n_ordered > 0) {
+        return kl__scan_ranges_or_found(e, scan, path, ev, found, ret, err);
+    }
+    kl__record_path_stats(scan, &(struct kl_path_stats){.path = path, .chosen = other, .times = 1});
+    return open_found(e, scan, path, found, ret, err);
+}
 
+enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    if (path->search == NULL) {
+        return open_cheaper(e, scan, path, ev, ret, err);
+    }
+
+    struct kl__found *found = KL_ARENA_NEW(scan->arena, struct kl__found);
+    KL_TRY_ALLOC(found, err);
     enum kl_rc rc = kl__text_find(e, scan, path->search, ev, found, err);
     kl__record_search(scan, path, rc == KL_OK);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? kl__open_path(e, scan, path, ev, NULL, ret, err) : rc;
     }
-
-    struct kl_scan rows = *scan;
-    rows.newest_likely = path->newest_likely;
-    return kl__scan_found(e, &rows, found, ret, err);
+    return open_found(e, scan, path, found, ret, err);
 }

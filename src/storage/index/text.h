@@ -41,7 +41,7 @@ enum kl_rc kl__text_measure_lag(struct kl_engine *e, struct kl_table *t, const s
 enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl__found *ret, struct kl_err *err);
 /* Opens a source over the rows that kl__text_find returns for path->search, or over all rows if the index cannot help.
- * The search may also be the alternative of an ordered path. The caller closes the source. */
+ * The search may also be the alternative of a path, which is read if it is cheaper. The caller closes the source. */
 enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 

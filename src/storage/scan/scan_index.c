@@ -1021,7 +1021,7 @@ enum kl_rc kl__scan_ranges(struct kl_engine *e, const struct kl_scan *scan, cons
 enum kl_rc kl__scan_ranges_or_found(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, const struct kl__found *found, struct kl_source **ret, struct kl_err *err) {
     struct range_scan *s;
-    KL_ASSERT(path->ordered && kl__search_alternative(path) != NULL);
+    KL_ASSERT(has_order(path) && kl__search_alternative(path) != NULL);
     KL_TRY(open_ranges(e, scan, path, ev, &s, err));
     s->found = found;
     if (s->base.is_deterministic) {

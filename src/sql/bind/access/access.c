@@ -665,12 +665,24 @@ static enum kl_rc try_min_max(struct kl_chooser *c, struct kl_access_path *p) {
     return KL_OK;
 }
 
-/* Sets *ret to a search of a GIN index that replaces the path, if there is one. A path that can stop at the LIMIT is
- * faster if most rows match, so it stays, and the search becomes its last alternative. */
-static enum kl_rc add_gin_search(struct kl_chooser *c, struct kl_access_path *p, const struct kl_access_search **ret) {
-    KL_TRY(kl_sql__find_gin_search(c->in, ret, c->err));
-    bool stops_early = p->ordered && p->limit && kl_access_reads_entries(p) && p->residual && p->residual->test;
-    if (!*ret || !stops_early || c->in->filter->flags & KL_EXPR_OUTER_PARAM) {
+/* Sets *ret to a search of a text or GIN index that replaces the path, if there is one. If the path may be faster, it
+ * stays, and the search becomes its last alternative. That applies to a path with an equality, and for a GIN index also
+ * to one that can stop at the LIMIT. */
+static enum kl_rc add_search(struct kl_chooser *c, struct kl_access_path *p, const struct kl_access_search **ret) {
+    bool has_equality = p->score >= SCORE_PREFIX;
+    bool is_repeated = c->in->filter->flags & KL_EXPR_OUTER_PARAM || (p->n_eq > 0 && p->eq[0]->flags & KL_EXPR_ROW);
+    if (has_equality && (p->score >= SCORE_UNIQUE || p->exact || is_repeated || !kl_access_reads_entries(p))) {
+        return KL_OK;
+    }
+
+    bool may_be_faster = has_equality;
+    KL_TRY(kl_sql__find_search(c->in, ret, c->err));
+    if (*ret == NULL) {
+        KL_TRY(kl_sql__find_gin_search(c->in, ret, c->err));
+        may_be_faster |=
+            p->ordered && p->limit && kl_access_reads_entries(p) && p->residual && p->residual->test && !is_repeated;
+    }
+    if (*ret == NULL || !may_be_faster) {
         return KL_OK;
     }
 
@@ -690,11 +702,8 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     KL_TRY(choose_path(c, p));
     kl_sql__report(in->misses_constants, p->score < SCORE_UNIQUE && kl_chooser__misses_constants(c));
     /* The duration of an index search would reveal the words of hidden rows, so the policy narrows the scan instead. */
-    if (in->filter && stored && p->score < SCORE_PREFIX && !kl_policy_filter_depends_on_row(in->policy_filter)) {
-        KL_TRY(kl_sql__find_search(in, &search, c->err));
-        if (!search) {
-            KL_TRY(add_gin_search(c, p, &search));
-        }
+    if (in->filter && stored && !kl_policy_filter_depends_on_row(in->policy_filter)) {
+        KL_TRY(add_search(c, p, &search));
     }
     if (search) {
         *p = (struct kl_access_path){.search = search, .score = SCORE_PREFIX - 1};
