@@ -334,6 +334,48 @@ test('only members can search, and only the admin can replace the invitation', a
   assert.deepEqual([await close(cem), await close(ada)], [false, true]);
 });
 
+test('a search finds the same messages whatever their age', async (t) => {
+  const { root, post, connect } = await start(t);
+  const ada = connect('ada');
+  const [jose, invoice, deployment, korean] = [
+    'José in Málaga',
+    'The invoice is paid',
+    'Deployment done',
+    '회의는 내일',
+  ];
+  for (const body of [jose, invoice, deployment, korean]) await post(body);
+  await post(jose, 2);
+  await ada.insert('team.messages', { room: 1, body: 'Draft', attachment: new File(['x'], 'Résumé.pdf') });
+  const expected: Record<string, string[]> = {
+    jose: [jose],
+    'malaga jos': [jose],
+    invoices: [invoice],
+    deploym: [deployment],
+    'deploym done': [],
+    '"invoice is paid': [invoice],
+    '"invoice is pai': [],
+    'invoice -pai': [],
+    'paid -invoices': [],
+    'paid -jose': [invoice],
+    'invoices or deploym': [deployment, invoice],
+    회의: [korean],
+    'draft resum': ['Draft'],
+    'draft -resume': [],
+  };
+  for (const age of ['new', 'old']) {
+    for (const [words, bodies] of Object.entries(expected)) {
+      const rows = await ada.sql<{ html: string }>(page.SEARCH as string, [1, words, null]);
+      assert.deepEqual(
+        rows.map(({ html }) => html.replace(/<.*?>/g, '')),
+        bodies,
+        `${age}: ${words}`,
+      );
+    }
+    await root.all(`INSERT INTO team.messages (room, body) SELECT 1, 'ok' FROM generate_series(1, 1020);
+      REINDEX TABLE team.messages`);
+  }
+});
+
 test('the assistant receives only the messages that mention it', long, async (t) => {
   const [{ chat, root, post }, model] = await Promise.all([start(t), startModel()]);
   t.after(model.stop);
@@ -395,6 +437,10 @@ test('a database of the released template keeps its messages, marks and files', 
   );
 
   migrate('0003_unread_and_search.sql', 'allowed.sql');
+  const findUnread = () => ada.sql(page.SEARCH as string, [1, 'unread', null]);
+  const found = await findUnread();
+  migrate('0004_retention.sql', '0005_search.sql');
+  assert.deepEqual([found.length, await findUnread()], [2, found]);
   assert.deepEqual(await contents(), before);
   server.configure({ 'security.user_statements': 'listed' });
   await server.restart();

@@ -67,7 +67,13 @@ const COUNT = 'UPDATE rooms SET n = n + 1 WHERE id = 1;';
 const JOIN = 'PERFORM FROM rooms a JOIN rooms b USING (id);';
 
 test('a message of the template team-chat stays on the writer thread', async () => {
-  for (const name of ['0001_start.sql', '0002_push.sql', '0003_unread_and_search.sql', '0004_retention.sql']) {
+  for (const name of [
+    '0001_start.sql',
+    '0002_push.sql',
+    '0003_unread_and_search.sql',
+    '0004_retention.sql',
+    '0005_search.sql',
+  ]) {
     const schema = new URL(`../../../examples/team-chat/migrations/${name}`, import.meta.url);
     await root.all(readFileSync(schema, 'utf8').replace('60 per minute, 2000 per day', '100000 per minute'));
   }
