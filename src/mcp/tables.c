@@ -293,10 +293,8 @@ static enum kl_rc put_match(struct kl_mcp__call *c, const struct kl_table *t, st
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "table \"%.*s\" has no searchable text columns; use the query tool",
             KL_FMT(t->qualified));
     }
-    kl_buf_puts(sql, "to_tsvector(");
-    kl_text_to_sql(language, sql);
     for (size_t i = 0; i < n; i++) {
-        kl_buf_puts(sql, i > 0 ? " || ' ' || coalesce(" : ", coalesce(");
+        kl_buf_puts(sql, i > 0 ? " || ' ' || coalesce(" : "(coalesce(");
         kl_name_to_sql(kl_slice_str(t->cols[cols[i]].name), sql);
         kl_buf_puts(sql, ", '')");
     }

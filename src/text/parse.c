@@ -24,14 +24,14 @@ static void skip_blanks(struct kl_text__builder *b) {
 
 /* Returns true if the rest of a question must be ignored. The other syntaxes fail at the limit instead. */
 static bool is_full(const struct kl_text__builder *b) {
-    return b->syntax == KL_TEXT_QUESTION && b->words == KL_TEXT_QUERY_WORDS;
+    return kl_text__is_question(b->syntax) && b->words == KL_TEXT_QUERY_WORDS;
 }
 
 /* Adds the term for one word. The syntax determines whether the accented form, the unaccented form or both are used. */
 static enum kl_rc add_word(
     struct kl_text__builder *b, const struct kl_text_word *w, enum kl_text_part part, struct kl_text__part *ret) {
     struct kl_text__part plain;
-    if (b->syntax == KL_TEXT_SEARCH) {
+    if (kl_text__is_search(b->syntax)) {
         return kl_text__add_word(b, part == KL_TEXT_WHOLE ? w->plain : w->written, part, ret);
     }
     KL_TRY(kl_text__add_word(b, w->stem, part, ret));
@@ -89,7 +89,7 @@ static enum kl_rc add_words(struct kl_text__builder *b, struct kl_slice text, en
     enum kl_text_part last, struct kl_text__part *ret) {
     struct kl_text_reader r;
     struct kl_text__part folded;
-    kl_text_read(&r, b->language, b->syntax == KL_TEXT_SEARCH ? KL_TEXT_FOLDED : KL_TEXT_UNFOLDED, text);
+    kl_text_read(&r, b->language, kl_text__is_search(b->syntax) ? KL_TEXT_FOLDED : KL_TEXT_UNFOLDED, text);
     KL_TRY(add_words_of(b, &r, op, last, ret));
     if (b->syntax != KL_TEXT_QUESTION || !differs_if_folded(text)) {
         return KL_OK;
@@ -130,7 +130,7 @@ static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *
     bool star = word.len > 1 && word.ptr[word.len - 1] == '*';
     enum kl_text_part last = KL_TEXT_WHOLE;
     if (star) {
-        last = b->syntax == KL_TEXT_SEARCH ? KL_TEXT_WRITTEN : KL_TEXT_PREFIX;
+        last = kl_text__is_search(b->syntax) ? KL_TEXT_WRITTEN : KL_TEXT_PREFIX;
     }
     return add_words(b, word, KL_TEXT__PHRASE, last, ret);
 }
@@ -151,7 +151,7 @@ static bool consume_or(struct kl_text__builder *b, bool has_left) {
 /* Parses the web, search and question syntaxes, which consist of words, quoted phrases, negations and "or". */
 static enum kl_rc parse_web(struct kl_text__builder *b, struct kl_text__part *ret) {
     struct kl_text__part before = {.node = KL_TEXT__NONE}, all = before, ruled_out = before, one;
-    bool has_or = false, has_left = false, any = b->syntax == KL_TEXT_QUESTION;
+    bool has_or = false, has_left = false, any = kl_text__is_question(b->syntax);
     for (skip_separators(b); !at_end(b) && !is_full(b); skip_separators(b)) {
         if (!any && consume_or(b, has_left)) {
             if (has_or) {
@@ -378,6 +378,7 @@ enum kl_rc kl_text__parse(struct kl_text__builder *b, struct kl_text__part *ret)
     case KL_TEXT_SEARCH:
     case KL_TEXT_WEB:
     case KL_TEXT_QUESTION:
+    case KL_TEXT_ANY_WORD:
         return parse_web_with_any_spaces(b, ret);
     case KL_TEXT_PLAIN:
         return add_words(b, b->text, KL_TEXT__AND, KL_TEXT_WHOLE, ret);

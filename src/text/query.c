@@ -11,6 +11,8 @@
 #include <stdlib.h>
 
 #define ARENA_BYTES ((size_t)256 << 10)
+/* Precedes and follows the language of an encoded question. A printed tsquery never starts with it. */
+#define QUESTION_MARKER '\1'
 
 static enum kl_rc query_too_long(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "the text search query is too long");
@@ -122,7 +124,7 @@ static void chain_terms(struct kl_text_query *q) {
 static enum kl_rc finish_query(struct kl_text__builder *b, uint32_t root) {
     struct kl_text_query *q = b->query;
     q->root = root;
-    q->reading = b->syntax == KL_TEXT_SEARCH ? KL_TEXT_FOLDED : KL_TEXT_BOTH;
+    q->reading = kl_text__is_search(b->syntax) ? KL_TEXT_FOLDED : KL_TEXT_BOTH;
     q->nodes = KL_ARENA_ARRAY(&q->arena, struct kl_text__node, q->n_nodes + 1);
     q->terms = KL_ARENA_ARRAY(&q->arena, struct kl_text__term, q->n_terms + 1);
     if (!q->nodes || !q->terms) {
@@ -142,7 +144,7 @@ static enum kl_rc finish_query(struct kl_text__builder *b, uint32_t root) {
 
 /* Returns the part of a query's text that counts. A question ignores its excess, where other syntaxes reject it. */
 static struct kl_slice significant_part(enum kl_text_syntax syntax, struct kl_slice text) {
-    return syntax == KL_TEXT_QUESTION ? kl_utf8_cut(text, KL_TEXT_QUERY_BYTES) : text;
+    return kl_text__is_question(syntax) ? kl_utf8_cut(text, KL_TEXT_QUERY_BYTES) : text;
 }
 
 /* Parses `text` into a new query, which the caller frees. */
@@ -319,6 +321,21 @@ enum kl_rc kl_text_query_get(
     return get(language, (int)syntax, significant_part(syntax, text), ret, err);
 }
 
+void kl_text_question_encode(int language, struct kl_slice question, struct kl_buf *out) {
+    question = significant_part(KL_TEXT_ANY_WORD, question);
+    kl_buf_printf(
+        out, "%c%s%c%.*s", QUESTION_MARKER, kl_text_language_name(language), QUESTION_MARKER, KL_FMT(question));
+}
+
 enum kl_rc kl_text_query_stored(struct kl_slice printed, struct kl_text_query **ret, struct kl_err *err) {
-    return get(KL_TEXT_SIMPLE, KL_TEXT__STORED, printed, ret, err);
+    const bool has_marker = printed.len > 0 && printed.ptr[0] == QUESTION_MARKER;
+    const char *end = has_marker ? memchr(printed.ptr + 1, QUESTION_MARKER, printed.len - 1) : NULL;
+    if (end == NULL) {
+        return get(KL_TEXT_SIMPLE, KL_TEXT__STORED, printed, ret, err);
+    }
+
+    const size_t len = (size_t)(end - printed.ptr);
+    int language;
+    KL_TRY(kl_text_language(kl_slice(printed.ptr + 1, len - 1), &language, err));
+    return kl_text_query_get(language, KL_TEXT_ANY_WORD, kl_slice_from(printed, len + 1), ret, err);
 }

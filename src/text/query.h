@@ -7,6 +7,11 @@
 /* An internal syntax in addition to enum kl_text_syntax: tsquery syntax whose words are already stems. */
 #define KL_TEXT__STORED 100
 
+/* Returns true if a syntax folds its words and ignores their accents. */
+static inline bool kl_text__is_search(int syntax) { return syntax == KL_TEXT_SEARCH || syntax == KL_TEXT_ANY_WORD; }
+/* Returns true if one matching word suffices for a syntax, and its excess words are ignored. */
+static inline bool kl_text__is_question(int syntax) { return syntax == KL_TEXT_QUESTION || syntax == KL_TEXT_ANY_WORD; }
+
 /* A subtree of the query, with the number of stop words that were dropped before and after it. */
 struct kl_text__part {
     uint32_t node; /* root node of the subtree, or KL_TEXT__NONE if it had only stop words */

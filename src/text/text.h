@@ -93,7 +93,8 @@ enum kl_text_syntax {
     KL_TEXT_PHRASE,  /* the words must occur consecutively */
     KL_TEXT_FORMULA, /* tsquery syntax: & | ! <-> <2> ( ) and invo:* */
     /* for search boxes: like WEB, but folds, ignores accents, and sett* matches a prefix of the unstemmed word */
-    KL_TEXT_SEARCH
+    KL_TEXT_SEARCH,
+    KL_TEXT_ANY_WORD /* like KL_TEXT_QUESTION, but matches each word as KL_TEXT_SEARCH does */
 };
 struct kl_text_query;
 /* Parses a query, which the caller frees with kl_text_query_free. Returns KL_E_EXEC for a syntax error, too many words
@@ -109,11 +110,16 @@ enum kl_rc kl_text_query_get(
 /* Appends a query in PostgreSQL's tsquery format, such as 'invoic' & !'draft' & 'net' <-> '30'. kl_text_query_stored
  * parses this format. */
 void kl_text_query_print(const struct kl_text_query *q, struct kl_buf *out);
-/* Works like kl_text_query_get for the output of kl_text_query_print, whose words are not stemmed again. */
+/* Appends a question in a form that kl_text_query_stored parses as KL_TEXT_ANY_WORD. It is not a valid tsquery, which
+ * could not express that it finds only folded words. */
+void kl_text_question_encode(int language, struct kl_slice question, struct kl_buf *out);
+/* Works like kl_text_query_get for the output of kl_text_query_print, whose words are not stemmed again, or of
+ * kl_text_question_encode. */
 enum kl_rc kl_text_query_stored(struct kl_slice printed, struct kl_text_query **ret, struct kl_err *err);
 
-/* Sets *ret to true if the document matches the query. KL_TEXT_SEARCH finds the folded words, and other queries find
- * both kinds. Like all functions below that take `steps`, it charges its work to that budget, which limits CPU use. */
+/* Sets *ret to true if the document matches the query. KL_TEXT_SEARCH and KL_TEXT_ANY_WORD find the folded words,
+ * and other queries find both kinds. Like all functions below that take `steps`, it charges its work to that budget,
+ * which limits CPU use. */
 enum kl_rc kl_text_match(
     struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps, bool *ret, struct kl_err *err);
 /* Appends the words of a document in PostgreSQL's tsvector format, such as 'invoic':3 'net':1,8. */

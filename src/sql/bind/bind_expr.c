@@ -277,18 +277,6 @@ static bool is_flat_constructor(const PgQuery__Node *n) {
                                                               : first->node_case != PG_QUERY__NODE__NODE_A_ARRAY_EXPR;
 }
 
-enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text, struct kl_expr *query,
-    int position, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr *args[3] = {text, query};
-    int col;
-    const struct kl_table *t = text->kind == KL_EXPR_KIND_SLOT ? kl_sql__slot_column(b, text->index, &col) : NULL;
-    const char *language = t && text->type.id == KL_T_TEXT ? kl_sql__search_language(t, col) : NULL;
-    if (language) {
-        KL_TRY(kl_expr_const(&b->eb, kl_val_text(kl_slice_str(language)), &args[2], err));
-    }
-    return kl_expr_call(&b->eb, name, args, language ? 3 : 2, position, ret, err);
-}
-
 /* Returns true in an index or a generated column, whose results are stored and must never change. */
 static bool is_immutable(const struct kl_binder *b) { return kl_sql__call_ctx(b) == NULL && !b->in_definition; }
 
@@ -324,10 +312,10 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     if (!e->rexpr) {
         return unsupported(b, e->location, err, "a postfix operator");
     }
-    KL_TRY(kl_sql__bind_expr(b, e->rexpr, &r, err));
     if (l && kl_slice_eq_str(op_name(e), "@@")) {
-        return kl_sql__bind_search(b, op_name(e), l, r, kl_sql__at(b, e->location), ret, err);
+        return kl_sql__bind_search(b, op_name(e), l, e->rexpr, kl_sql__at(b, e->location), ret, err);
     }
+    KL_TRY(kl_sql__bind_expr(b, e->rexpr, &r, err));
     if (l != NULL && compares) {
         KL_TRY(kl_expr_truncate_names(&b->eb, &l, &r, 1, err));
         KL_TRY(kl_expr_truncate_names(&b->eb, &r, &l, 1, err));

@@ -288,6 +288,10 @@ enum kl_rc kl_sql__bind_call(
     struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n + 1);
     KL_TRY_ALLOC(args, err);
     uint32_t flags = kl_func__flags(name);
+    if (n == 2 && flags & KL_FUNC_SEARCH) {
+        KL_TRY(kl_sql__bind_expr(b, arg_nodes[0], &args[0], err));
+        return kl_sql__bind_search(b, name, args[0], arg_nodes[1], at, ret, err);
+    }
     for (size_t i = 0; i < n; i++) {
         if (flags & KL_FUNC_JSON_VALUES || (flags & KL_FUNC_JSON_PAIRS && i % 2 == 1)) {
             KL_TRY(kl_sql__bind_as_json(b, arg_nodes[i], &args[i], err));
@@ -305,9 +309,6 @@ enum kl_rc kl_sql__bind_call(
     }
     if (n > 0 && flags & (KL_FUNC_NAMES_SEQUENCE | KL_FUNC_NOTIFY)) {
         KL_TRY(kl_expr_oid_as_name(&b->eb, &args[0], err));
-    }
-    if (n == 2 && flags & KL_FUNC_SEARCH) {
-        return kl_sql__bind_search(b, name, args[0], args[1], at, ret, err);
     }
     KL_TRY(kl_expr_call(&b->eb, name, args, n, at, ret, err));
     if (flags & KL_FUNC_CHANNEL && !kl_expr__is_const(*ret)) {

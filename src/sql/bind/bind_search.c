@@ -1,7 +1,56 @@
-/* RANK() and HIGHLIGHT(x) refer to the text search that found the row, which is the first `text @@ query` among the
+/* Binds text searches.
+ *
+ * RANK() and HIGHLIGHT(x) refer to the text search that found the row, which is the first `text @@ query` among the
  * top-level AND operands of WHERE. For both executors, they are rewritten to rank(text, query) and highlight(x,
  * query). */
 #include "sql/bind/binder.h"
+#include "sql/bind/scope.h"
+#include "sql/func/func.h"
+
+/* Returns the node if it is an ordinary call of question_to_tsquery, and otherwise NULL. */
+static const PgQuery__FuncCall *question_of(const PgQuery__Node *n) {
+    const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
+    if (f == NULL || !kl_slice_eq_str(kl_sql__func_name(f), "question_to_tsquery") || f->n_args < 1 || f->n_args > 2) {
+        return NULL;
+    }
+    bool has_clause = f->over != NULL || f->agg_filter != NULL || f->n_agg_order > 0 || f->agg_distinct;
+    return f->n_funcname == 1 && !has_clause && !f->func_variadic ? f : NULL;
+}
+
+/* Binds question_to_tsquery for the search of a string, which has no use for the unfolded words in its result. They
+ * would match Thai words with other tones. Sets *ret_language if the call names one. */
+static enum kl_rc bind_question(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret,
+    struct kl_expr **ret_language, struct kl_err *err) {
+    struct kl_expr *args[2];
+    const int at = kl_sql__at(b, f->location);
+    for (size_t i = 0; i < f->n_args; i++) {
+        KL_TRY(kl_sql__bind_expr(b, f->args[i], &args[i], err));
+    }
+    *ret_language = f->n_args == 2 ? args[0] : NULL;
+    KL_TRY(kl_expr_call(&b->eb, kl_sql__func_name(f), args, f->n_args, at, ret, err)); /* reports wrong types */
+    return kl_expr_call(&b->eb, KL_S(":question"), args, f->n_args, at, ret, err);
+}
+
+enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text,
+    const PgQuery__Node *query, int position, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr *args[3] = {text};
+    const bool is_string = kl_expr__is_unknown(text) || (text->type.id == KL_T_TEXT && text->type.pg != KL_PG_TSQUERY);
+    const PgQuery__FuncCall *question = is_string ? question_of(query) : NULL;
+    if (question != NULL) {
+        KL_TRY(bind_question(b, question, &args[1], &args[2], err));
+    } else {
+        KL_TRY(kl_sql__bind_expr(b, query, &args[1], err));
+    }
+
+    int col;
+    const struct kl_table *t = text->kind == KL_EXPR_KIND_SLOT ? kl_sql__slot_column(b, text->index, &col) : NULL;
+    if (t != NULL && text->type.id == KL_T_TEXT) {
+        const char *language = kl_sql__search_language(t, col);
+        args[2] = NULL;
+        KL_TRY(language != NULL ? kl_expr_const(&b->eb, kl_val_text(kl_slice_str(language)), &args[2], err) : KL_OK);
+    }
+    return kl_expr_call(&b->eb, name, args, args[2] != NULL ? 3 : 2, position, ret, err);
+}
 
 static const PgQuery__AExpr *search_of(const PgQuery__Node *where) {
     const PgQuery__AExpr *found = where ? kl_pg__search(where) : NULL;

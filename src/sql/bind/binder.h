@@ -140,10 +140,6 @@ enum kl_rc kl_pg__parse_collecting(
 /* ---- bind_expr.c, bind_type.c ---- */
 /* Binds a scalar expression. Fails with KL_E_UNSUPPORTED if it is not supported in this context. */
 enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
-/* Binds a call of @@, rank or highlight on a string and a search query. If the string is a column with a text index,
- * the call uses the language of that index. */
-enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text, struct kl_expr *query,
-    int position, struct kl_expr **ret, struct kl_err *err);
 /* Returns true for COLLATE "C" and its synonyms, which specify the byte order in which strings are always sorted. */
 bool kl_sql__is_byte_order(const PgQuery__CollateClause *c);
 /* Returns the expression kind that PostgreSQL's parser assigns to an operator, for example AEXPR_LIKE for ~~. */
@@ -204,6 +200,10 @@ struct kl_pg_function {
 const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f);
 
 /* ---- bind_search.c ---- */
+/* Binds a call of @@, rank or highlight on a document and a search query. If the document is a column with a text
+ * index, the call uses the language of that index. */
+enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text,
+    const PgQuery__Node *query, int position, struct kl_expr **ret, struct kl_err *err);
 /* Expands RANK() and HIGHLIGHT(x) to two-argument calls that take their missing arguments from the text search in
  * `where`. The new call is allocated in `arena`. Any other call is returned unchanged in *ret. */
 enum kl_rc kl_sql__search_call(const PgQuery__FuncCall *f, const PgQuery__Node *where, struct kl_arena *arena,

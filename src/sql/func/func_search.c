@@ -104,6 +104,16 @@ enum kl_rc kl_func__phraseto_tsquery(KL_FUNC_ARGS) { return build_query(e, ev, a
 enum kl_rc kl_func__websearch_to_tsquery(KL_FUNC_ARGS) { return build_query(e, ev, args, ret, err, KL_TEXT_WEB); }
 enum kl_rc kl_func__question_to_tsquery(KL_FUNC_ARGS) { return build_query(e, ev, args, ret, err, KL_TEXT_QUESTION); }
 
+/* Replaces question_to_tsquery where a string is searched. The result is only ever an argument of that search. */
+enum kl_rc kl_func__encode_question(KL_FUNC_ARGS) {
+    size_t last = e->n_args - 1;
+    struct kl_buf out = kl_func__buf(ev);
+    int language;
+    KL_TRY(language_of(last ? &args[0] : NULL, &language, err));
+    kl_text_question_encode(language, kl_val_slice(&args[last]), &out);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
+}
+
 enum kl_rc kl_func__join_vectors(KL_FUNC_ARGS) {
     struct kl_buf out = kl_func__buf(ev);
     enum kl_rc rc = kl_text_vector_join(kl_val_slice(&args[0]), kl_val_slice(&args[1]), ev->steps, &out, err);

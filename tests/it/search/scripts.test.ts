@@ -1,9 +1,11 @@
 // Tests search in many scripts. A table of examples and random strings must give the same rows by a scan, an index,
-// archived rows and a live query, however Unicode spells them. KL_IT_SEED repeats a run.
+// archived rows and a live query, however Unicode spells them. Questions, HYBRID and MCP must agree with the examples.
+// KL_IT_SEED repeats a run.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
+import { Agent } from '../lib/mcp.js';
 import { scaled, seeded, type Random } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
@@ -50,6 +52,8 @@ const examples: Record<string, Example[]> = {
   Hebrew: [['שלום', '[ש\u05b8\u05c1לו\u05b9ם] עולם', 'שלם']],
   Thai: [
     ['ข่าว', 'วันนี้มี[ข่าว]ดี', 'ผมกินข้าวแล้ว', 'สีขาว'],
+    ['ป่า', 'ใน[ป่า]', 'คุณป้า'],
+    ['ปา', '[ปา]หิน'],
     ['น้ำ', 'ดื่ม[น้\u0e4d\u0e32]เย็น', 'นำทาง'],
   ],
   Lao: [['ຂ່າວ', 'ມີ[ຂ່າວ]ດີ', 'ກິນຂ້າວ']],
@@ -58,10 +62,12 @@ const examples: Record<string, Example[]> = {
 
 let server: Server;
 let root: Client;
+let agent: Agent;
 before(async () => {
   server = await Server.start();
   root = server.root();
   await root.ok('CREATE NAMESPACE s');
+  agent = await Agent.create(await server.createUser('dana'));
 });
 after(async () => {
   await server.stop();
@@ -77,7 +83,7 @@ const idsWhere = async (table: string, condition: string) =>
  * archive agree on each condition, and returns its ids.
  */
 async function searchEveryWay(table: string, strings: string[], conditions: string[]): Promise<number[][]> {
-  await root.ok(`CREATE SHARED TABLE ${table} (id INT PRIMARY KEY, body TEXT)`);
+  await root.ok(`CREATE SHARED TABLE ${table} (id INT PRIMARY KEY, body TEXT) WITH (ACCESS_LEVEL = 'PUBLIC')`);
   const socket = await Socket.open(root);
   conditions.forEach((condition, i) => {
     socket.subscribe(`q${i}`, `SELECT id FROM ${table} WHERE ${condition} OR id = -1`, {});
@@ -122,6 +128,19 @@ for (const [script, list] of Object.entries(examples)) {
       assert.deepEqual(found[i], [strings.indexOf(unmarked(marked))], query);
       const highlighted = await root.value(`SELECT highlight(body) FROM s.${script} WHERE ${conditions[i]}`);
       assert.equal(highlighted, marked.replaceAll('[', '<mark>').replaceAll(']', '</mark>'));
+
+      // One word of a question suffices, so a query of several is compared only as a phrase.
+      if (/\s/.test(query) && !query.startsWith('"')) continue;
+      const table = `s.${script.toLowerCase()}`;
+      const question = `body @@ question_to_tsquery(${literal(query)})`;
+      assert.deepEqual(await root.rows(`SELECT id, highlight(body) FROM ${table} WHERE ${question}`), [
+        [found[i][0], highlighted],
+      ]);
+      assert.deepEqual(await idsWhere(table, `(${question}) IS TRUE`), found[i], question);
+      const hybrid = `SELECT id, HYBRID(body @@ ${literal(query)}, NULL::float) AS score FROM ${table}`;
+      assert.deepEqual(await idsWhere(`(${hybrid}) h`, 'score < 0'), found[i], hybrid);
+      const { rows } = await agent.ok('search', { table, text: query });
+      assert.deepEqual(ascending((rows as unknown[][]).map(([id]) => id)), found[i], `MCP: ${query}`);
     }
   });
 }
