@@ -46,6 +46,7 @@ const headers = {
   'histedit.h': 'cli',
   'libstemmer.h': 'text',
   'utf8proc.h': 'text',
+  'unicode/ucol.h': 'text',
   'raft.h': 'raft',
   'stringprep.h': 'auth',
   'librdkafka/rdkafka.h': 'modules/connectors',

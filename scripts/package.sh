@@ -81,7 +81,7 @@ Architecture: $arch
 Maintainer: $maintainer
 Installed-Size: $size
 Depends: $depends, adduser, tzdata$legacy_zones
-Recommends: libcurl4, librdkafka1, ca-certificates
+Recommends: libcurl4, libicu$(icu_version), librdkafka1, ca-certificates
 Section: database
 Priority: optional
 Description: SQL database for live applications
@@ -94,19 +94,40 @@ END
     echo "$name"
 }
 
+# Prints the major version of ICU's headers, which is the version that the server loads.
+icu_version() {
+    awk '$1 == "#define" && $2 == "U_ICU_VERSION_MAJOR_NUM" { print $3 }' /usr/include/unicode/uvernum.h
+}
+
+# trim_icu_data LIBRARY: replaces a copy of ICU's data library with one that lacks the large parts that collations do
+# not use. This saves about 24 MB.
+trim_icu_data() {
+    local name data
+    name=icudt$(icu_version)
+    data=$work/${name}l.dat
+    objcopy -O binary --only-section=.rodata "$1" "$data"
+    icupkg --list "$data" | grep -E '^(brkitr|curr|lang|rbnf|region|translit|unit|zone)/|\.(cnv|cfu|spp)$' \
+        >"$work/unused.txt"
+    icupkg --ignore-deps --remove "$work/unused.txt" "$data"
+    printf '.section .rodata\n.balign 16\n.globl %s_dat\n%s_dat:\n.incbin "%s"\n' "$name" "$name" "$data" |
+        cc -shared -nostdlib -Wl,-z,noexecstack,-soname,"${1##*/}" -o "$1" -x assembler -
+}
+
 # install_bundle ROOT [FILE...]: installs the programs with all their libraries and licenses, for systems that provide
 # only glibc. The FILEs are the other files of this system that the caller bundles, whose licenses are included too.
 install_bundle() {
     local root=$1 directory=$1/lib/kalamdb loaded libraries file
     install_programs / "$root"
 
-    # libcurl is loaded when a remote storage is used, and librdkafka by the first Kafka connector.
-    mapfile -t loaded < <(ldconfig -p | awk '$1 ~ /^lib(curl\.so\.4|rdkafka\.so\.1)$/ && !seen[$1]++ { print $NF }')
-    [ ${#loaded[@]} -eq 2 ]
+    # libcurl is loaded when a remote storage is used, librdkafka by the first Kafka connector, and ICU by a collation.
+    mapfile -t loaded < <(ldconfig -p | awk -v icu="libicui18n.so.$(icu_version)" \
+        '($1 ~ /^lib(curl\.so\.4|rdkafka\.so\.1)$/ || $1 == icu) && !seen[$1]++ { print $NF }')
+    [ ${#loaded[@]} -eq 3 ]
     mapfile -t libraries < <(ldd "$root"/bin/{kalamdb-server,kalam} "$directory"/*.so "${loaded[@]}" |
         awk '$3 ~ /^\// { print $3 }' | sort -u | grep -vE '/lib(c|m|dl|rt|pthread|resolv|anl|util|nss_[a-z]+)\.so')
     cp -Lt "$directory" "${loaded[@]}"
     cp -Lt "$directory" "${libraries[@]}" # may include libcurl again, which a newer librdkafka needs
+    trim_icu_data "$directory/libicudata.so.$(icu_version)"
 
     # Each library loads its own dependencies from the same directory. DuckDB needs only the C++ runtime, which the
     # programs have already loaded, and patchelf would add a copy of its 8 MB of symbol names.

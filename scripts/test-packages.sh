@@ -183,7 +183,8 @@ kalam dev --test </dev/null | grep '"url"' >/dev/null # starts a server, and app
 END
     cmp $dist/client.tgz "$machine/root/client.tgz"
     has_no_path "$machine" opt
-    has_licenses "$machine"/opt/kalamdb-*/share/doc/kalamdb 'librocksdb[0-9.]+' 'libcurl4(t64)?' librdkafka1
+    has_licenses "$machine"/opt/kalamdb-*/share/doc/kalamdb 'librocksdb[0-9.]+' 'libcurl4(t64)?' librdkafka1 \
+        'libicu[0-9]+'
     report_ok "on Debian 13, the tarball runs the README's example and kalam init"
 }
 

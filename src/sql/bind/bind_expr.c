@@ -720,23 +720,15 @@ static enum kl_rc bind_extreme(
     return kl_expr_set_domain(&b->eb, domain, ret, err);
 }
 
-bool kl_sql__is_byte_order(const PgQuery__CollateClause *c) {
-    static const char *const names[] = {"C", "POSIX", "ucs_basic", "default"};
-    const char *name = c->n_collname > 0 ? kl_pg__string(c->collname[c->n_collname - 1]) : NULL;
-    for (size_t i = 0; name && i < KL_LEN(names); i++) {
-        if (strcmp(name, names[i]) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     if (!n) {
         return unsupported(b, -1, err, "this expression");
     }
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS, err));
-    KL_TRY(kl_sql__bind_row_operation(b, kl_sql__bind_expr, n, ret, err));
+    KL_TRY(kl_sql__bind_collated_comparison(b, n, ret, err));
+    if (*ret == NULL) {
+        KL_TRY(kl_sql__bind_row_operation(b, kl_sql__bind_expr, n, ret, err));
+    }
     if (*ret != NULL) {
         return KL_OK;
     }
@@ -768,9 +760,7 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     case PG_QUERY__NODE__NODE_SQLVALUE_FUNCTION:
         return kl_sql__bind_value_function(b, n->sqlvalue_function, ret, err);
     case PG_QUERY__NODE__NODE_COLLATE_CLAUSE:
-        return kl_sql__is_byte_order(n->collate_clause)
-                   ? kl_sql__bind_expr(b, n->collate_clause->arg, ret, err)
-                   : unsupported(b, n->collate_clause->location, err, "this COLLATE");
+        return kl_sql__bind_collate(b, n->collate_clause, ret, err);
     case PG_QUERY__NODE__NODE_A_ARRAY_EXPR:
         return kl_sql__bind_array(b, kl_sql__bind_expr, n->a_array_expr, KL_TYPE(NULL), ret, err);
     case PG_QUERY__NODE__NODE_COALESCE_EXPR:

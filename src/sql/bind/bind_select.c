@@ -327,7 +327,7 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
     }
     if (!ret->expr) {
         struct kl_expr *e;
-        KL_TRY(kl_sql__bind_expr(b, n, &e, err));
+        KL_TRY(kl_sql__bind_sort_value(b, n, &e, err));
         ret->expr = e;
     }
     sel->n_order++;
@@ -416,6 +416,8 @@ static void assign_slots(struct kl_binder *b, const PgQuery__Node *n) {
     }
     if (n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && kl_sql__bind_column(b, n->column_ref, &col, NULL) == KL_OK) {
         (void)!kl_sql__bind_slot(b, col, &e, NULL);
+    } else if (n->node_case == PG_QUERY__NODE__NODE_COLLATE_CLAUSE) {
+        assign_slots(b, n->collate_clause->arg);
     } else if (n->node_case == PG_QUERY__NODE__NODE_A_EXPR) {
         assign_slots(b, n->a_expr->lexpr);
         assign_slots(b, n->a_expr->rexpr);

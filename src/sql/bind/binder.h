@@ -140,8 +140,6 @@ enum kl_rc kl_pg__parse_collecting(
 /* ---- bind_expr.c, bind_type.c ---- */
 /* Binds a scalar expression. Fails with KL_E_UNSUPPORTED if it is not supported in this context. */
 enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
-/* Returns true for COLLATE "C" and its synonyms, which specify the byte order in which strings are always sorted. */
-bool kl_sql__is_byte_order(const PgQuery__CollateClause *c);
 /* Returns the expression kind that PostgreSQL's parser assigns to an operator, for example AEXPR_LIKE for ~~. */
 PgQuery__AExprKind kl_sql__operator_kind(const char *op);
 /* Binds a condition, which must be boolean or an untyped value that can be cast to boolean. `what` names the clause in
@@ -198,6 +196,21 @@ struct kl_pg_function {
 };
 /* Returns the entry of pg_functions.def that a call matches, or NULL. */
 const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f);
+
+/* ---- collation.c ---- */
+/* Returns true for COLLATE "C" and its synonyms, which specify the default order of strings by their bytes. */
+bool kl_sql__is_byte_order(const PgQuery__CollateClause *c);
+/* Returns true if the node is a COLLATE clause that specifies another order. */
+bool kl_sql__is_collated(const PgQuery__Node *n);
+/* Binds a COLLATE clause that is neither a sort key nor an operand of a comparison. Accepts only the byte order. */
+enum kl_rc kl_sql__bind_collate(
+    struct kl_binder *b, const PgQuery__CollateClause *c, struct kl_expr **ret, struct kl_err *err);
+/* Binds an item of ORDER BY. With a collation, the result is a key whose bytes sort in that order. */
+enum kl_rc kl_sql__bind_sort_value(
+    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
+/* Binds n if it is a comparison or BETWEEN with a collated operand. Otherwise sets *ret to NULL. */
+enum kl_rc kl_sql__bind_collated_comparison(
+    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 
 /* ---- bind_search.c ---- */
 /* Binds a call of @@, rank or highlight on a document and a search query. If the document is a column with a text

@@ -77,7 +77,7 @@ enum kl_rc kl_sql__take_column_collation(struct kl_parser *p, struct kl_type typ
     KL_TRY(kl_sql__take_name(p, &name));
     if (!kl_slice_eq_str(name, "default") && !kl_slice_eq_str(name, "c") && !kl_slice_eq_str(name, "posix")) {
         kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "COLLATE \"%.*s\" is not available", KL_FMT(kl_utf8_cut(name, 64)));
-        kl_err_hint(p->err, "Strings are sorted by their bytes. Use COLLATE \"C\", or omit the clause.");
+        kl_err_hint(p->err, "Columns sort by their bytes. Omit the clause here, and write it in ORDER BY instead.");
         return KL_E_UNSUPPORTED;
     }
     if (kl_type_scalar(type).id != KL_T_TEXT) {

@@ -1,6 +1,7 @@
 /* String functions that work on characters: case conversion, normalization, trimming, padding, translation and code
  * points. Strings are UTF-8, and case conversion uses the tables of base/text/letters.c. */
 #include "sql/func/family.h"
+#include "text/collation.h"
 #include "text/normalize.h"
 
 #define CHARACTER_STEPS 10 /* CPU steps charged for decoding and converting a character */
@@ -53,6 +54,17 @@ enum kl_rc kl_func__normalize(KL_FUNC_ARGS) {
     }
     return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "invalid normalization form: %.*s",
         KL_FMT(kl_utf8_cut(name, 64)));
+}
+
+enum kl_rc kl_func__collation_key(KL_FUNC_ARGS) {
+    const struct kl_collation *collation;
+    struct kl_slice key;
+    KL_TRY(kl_collation_find(kl_val_slice(&args[1]), &collation, err));
+    KL_TRY(kl_eval_charge(ev, KL_COLLATION_BYTE_STEPS * ((uint64_t)args[0].len + 1), err));
+    KL_TRY(kl_collation_key(collation, kl_val_slice(&args[0]), ev->arena, &key, err));
+    *ret = kl_val_text(key);
+    ret->type = KL_T_BYTES;
+    return KL_OK;
 }
 
 enum kl_rc kl_func__initcap(KL_FUNC_ARGS) {

@@ -103,7 +103,7 @@ enum kl_rc kl_sql__add_sort_columns(PgQuery__SelectStmt *s, struct kl_arena *are
     for (size_t i = 0; !is_list_fixed && i < s->n_sort_clause; i++) {
         PgQuery__Node *key = s->sort_clause[i]->sort_by->node;
         char name[32];
-        if (!is_selected(&written, key)) {
+        if (!is_selected(&written, key) && !kl_sql__is_collated(key)) { /* clients compare strings by bytes */
             snprintf(name, sizeof(name), "_order_%zu", ++n);
             KL_TRY(kl_sql__append_target(s, key, name, arena, err));
         }

@@ -90,6 +90,8 @@ const cases: [string, string][] = [
   ['SELECT id, row_number() OVER (ORDER BY score) FROM o.t', '(_position)'],
   // Queries whose rows have positions.
   ['SELECT * FROM o.k ORDER BY e', '(_position)'],
+  ['SELECT * FROM o.t ORDER BY name COLLATE "und-x-icu"', '(_position)'],
+  [`SELECT id FROM o.t WHERE name > 'a' COLLATE "sv-x-icu" ORDER BY name COLLATE "sv-x-icu" LIMIT 2`, '(_position)'],
   ['SELECT id FROM o.k ORDER BY j DESC', '-(_position)'],
   ['SELECT b, j FROM o.k ORDER BY 1, id, j', '(_position)'],
   ["SELECT id FROM o.k ORDER BY j->'s' LIMIT 3", '(_position)'],
@@ -152,6 +154,23 @@ test('an update sends the new value of a hidden sort column', async () => {
   await root.ok('UPDATE o.t SET score = 8 WHERE id = 5');
   const change = (await socket.take(3, 's'))[2];
   assert.equal((change.rows as Row[])[0].score, 8);
+  await socket.close();
+});
+
+test('a new row enters a result in the order of its collation', async () => {
+  await root.all(`CREATE SHARED TABLE o.names (name TEXT PRIMARY KEY); INSERT INTO o.names VALUES ('anna'), ('Zoe')`);
+  const socket = await Socket.open(root);
+  const collated = 'name COLLATE "und-x-icu"';
+  socket.subscribe('s', `SELECT name FROM o.names WHERE ${collated} > 'A' ORDER BY ${collated}`, {});
+  const [ack] = (await socket.take(2, 's')) as [Ack, Batch];
+  await root.ok("INSERT INTO o.names VALUES ('Émile'), ('a')");
+  const rowsOf = (m: (typeof socket.messages)[number]) => (m.rows ?? []) as Row[];
+  await socket.find((m) => rowsOf(m).some(({ name }) => name === 'Émile'));
+  const latest = new Map(socket.messages.flatMap(rowsOf).map((row) => [row.name, row]));
+  assert.deepEqual(
+    sort([...latest.values()], ack.order!).map(({ name }) => name),
+    ['anna', 'Émile', 'Zoe'],
+  );
   await socket.close();
 });
 
