@@ -33,7 +33,7 @@ struct kl_collation {
 static pthread_mutex_t open_lock = PTHREAD_MUTEX_INITIALIZER; /* serializes loading and opening */
 static const struct kl_collation *_Atomic collations;
 static struct { /* immutable once is_loaded is set */
-#define X(fn) typeof(fn) *fn;
+#define X(fn) typeof(fn) *(fn);
     FUNCTIONS(X)
 #undef X
     bool is_loaded;

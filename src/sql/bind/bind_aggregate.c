@@ -140,7 +140,7 @@ enum kl_rc kl_sql__bind_sort_key(
     struct kl_binder *b, const PgQuery__SortBy *sort, struct kl_select *to, struct kl_err *err) {
     struct kl_order_key key = {0};
     KL_TRY(bind_direction(b, sort, to, &key, err));
-    KL_TRY(kl_sql__bind_sort_value(b, sort->node, (struct kl_expr **)&key.expr, err));
+    KL_TRY(kl_sql__bind_sort_value(b, kl_sql__bind_expr, sort->node, (struct kl_expr **)&key.expr, err));
     KL_TRY(kl_expr_sort_key(&b->eb, &key.expr, err));
     to->order = kl_sql__grow_list(b->eb.arena, to->order, to->n_order, sizeof(key));
     KL_TRY_ALLOC(to->order != NULL, err);

@@ -313,7 +313,8 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
         return unsupported(b, e->location, err, "a postfix operator");
     }
     if (l && kl_slice_eq_str(op_name(e), "@@")) {
-        return kl_sql__bind_search(b, op_name(e), l, e->rexpr, kl_sql__at(b, e->location), ret, err);
+        return kl_sql__bind_search(b, kl_sql__bind_expr,
+            (struct kl_search_call){op_name(e), l, e->rexpr, kl_sql__at(b, e->location)}, ret, err);
     }
     KL_TRY(kl_sql__bind_expr(b, e->rexpr, &r, err));
     if (l != NULL && compares) {
@@ -725,7 +726,7 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
         return unsupported(b, -1, err, "this expression");
     }
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS, err));
-    KL_TRY(kl_sql__bind_collated_comparison(b, n, ret, err));
+    KL_TRY(kl_sql__bind_collated_comparison(b, kl_sql__bind_expr, n, ret, err));
     if (*ret == NULL) {
         KL_TRY(kl_sql__bind_row_operation(b, kl_sql__bind_expr, n, ret, err));
     }
@@ -760,7 +761,7 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     case PG_QUERY__NODE__NODE_SQLVALUE_FUNCTION:
         return kl_sql__bind_value_function(b, n->sqlvalue_function, ret, err);
     case PG_QUERY__NODE__NODE_COLLATE_CLAUSE:
-        return kl_sql__bind_collate(b, n->collate_clause, ret, err);
+        return kl_sql__bind_collate(b, kl_sql__bind_expr, n->collate_clause, ret, err);
     case PG_QUERY__NODE__NODE_A_ARRAY_EXPR:
         return kl_sql__bind_array(b, kl_sql__bind_expr, n->a_array_expr, KL_TYPE(NULL), ret, err);
     case PG_QUERY__NODE__NODE_COALESCE_EXPR:

@@ -290,7 +290,8 @@ enum kl_rc kl_sql__bind_call(
     uint32_t flags = kl_func__flags(name);
     if (n == 2 && flags & KL_FUNC_SEARCH) {
         KL_TRY(kl_sql__bind_expr(b, arg_nodes[0], &args[0], err));
-        return kl_sql__bind_search(b, name, args[0], arg_nodes[1], at, ret, err);
+        return kl_sql__bind_search(
+            b, kl_sql__bind_expr, (struct kl_search_call){name, args[0], arg_nodes[1], at}, ret, err);
     }
     for (size_t i = 0; i < n; i++) {
         if (flags & KL_FUNC_JSON_VALUES || (flags & KL_FUNC_JSON_PAIRS && i % 2 == 1)) {

@@ -19,27 +19,27 @@ static const PgQuery__FuncCall *question_of(const PgQuery__Node *n) {
 
 /* Binds question_to_tsquery for the search of a string, which has no use for the unfolded words in its result. They
  * would match Thai words with other tones. Sets *ret_language if the call names one. */
-static enum kl_rc bind_question(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret,
-    struct kl_expr **ret_language, struct kl_err *err) {
+static enum kl_rc bind_question(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f,
+    struct kl_expr **ret, struct kl_expr **ret_language, struct kl_err *err) {
     struct kl_expr *args[2];
     const int at = kl_sql__at(b, f->location);
     for (size_t i = 0; i < f->n_args; i++) {
-        KL_TRY(kl_sql__bind_expr(b, f->args[i], &args[i], err));
+        KL_TRY(bind(b, f->args[i], &args[i], err));
     }
     *ret_language = f->n_args == 2 ? args[0] : NULL;
     KL_TRY(kl_expr_call(&b->eb, kl_sql__func_name(f), args, f->n_args, at, ret, err)); /* reports wrong types */
     return kl_expr_call(&b->eb, KL_S(":question"), args, f->n_args, at, ret, err);
 }
 
-enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text,
-    const PgQuery__Node *query, int position, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr *args[3] = {text};
+enum kl_rc kl_sql__bind_search(
+    struct kl_binder *b, kl_sql__bind_fn *bind, struct kl_search_call call, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr *text = call.text, *args[3] = {text};
     const bool is_string = kl_expr__is_unknown(text) || (text->type.id == KL_T_TEXT && text->type.pg != KL_PG_TSQUERY);
-    const PgQuery__FuncCall *question = is_string ? question_of(query) : NULL;
+    const PgQuery__FuncCall *question = is_string ? question_of(call.query) : NULL;
     if (question != NULL) {
-        KL_TRY(bind_question(b, question, &args[1], &args[2], err));
+        KL_TRY(bind_question(b, bind, question, &args[1], &args[2], err));
     } else {
-        KL_TRY(kl_sql__bind_expr(b, query, &args[1], err));
+        KL_TRY(bind(b, call.query, &args[1], err));
     }
 
     int col;
@@ -49,7 +49,7 @@ enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct
         args[2] = NULL;
         KL_TRY(language != NULL ? kl_expr_const(&b->eb, kl_val_text(kl_slice_str(language)), &args[2], err) : KL_OK);
     }
-    return kl_expr_call(&b->eb, name, args, args[2] != NULL ? 3 : 2, position, ret, err);
+    return kl_expr_call(&b->eb, call.name, args, args[2] != NULL ? 3 : 2, call.position, ret, err);
 }
 
 static const PgQuery__AExpr *search_of(const PgQuery__Node *where) {

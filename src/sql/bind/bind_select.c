@@ -327,7 +327,7 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
     }
     if (!ret->expr) {
         struct kl_expr *e;
-        KL_TRY(kl_sql__bind_sort_value(b, n, &e, err));
+        KL_TRY(kl_sql__bind_sort_value(b, kl_sql__bind_expr, n, &e, err));
         ret->expr = e;
     }
     sel->n_order++;

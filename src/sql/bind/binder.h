@@ -203,20 +203,26 @@ bool kl_sql__is_byte_order(const PgQuery__CollateClause *c);
 /* Returns true if the node is a COLLATE clause that specifies another order. */
 bool kl_sql__is_collated(const PgQuery__Node *n);
 /* Binds a COLLATE clause that is neither a sort key nor an operand of a comparison. Accepts only the byte order. */
-enum kl_rc kl_sql__bind_collate(
-    struct kl_binder *b, const PgQuery__CollateClause *c, struct kl_expr **ret, struct kl_err *err);
+enum kl_rc kl_sql__bind_collate(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__CollateClause *c,
+    struct kl_expr **ret, struct kl_err *err);
 /* Binds an item of ORDER BY. With a collation, the result is a key whose bytes sort in that order. */
 enum kl_rc kl_sql__bind_sort_value(
-    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
+    struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 /* Binds n if it is a comparison or BETWEEN with a collated operand. Otherwise sets *ret to NULL. */
 enum kl_rc kl_sql__bind_collated_comparison(
-    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
+    struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 
 /* ---- bind_search.c ---- */
+struct kl_search_call {
+    struct kl_slice name;
+    struct kl_expr *text;
+    const PgQuery__Node *query;
+    int position;
+};
 /* Binds a call of @@, rank or highlight on a document and a search query. If the document is a column with a text
  * index, the call uses the language of that index. */
-enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text,
-    const PgQuery__Node *query, int position, struct kl_expr **ret, struct kl_err *err);
+enum kl_rc kl_sql__bind_search(
+    struct kl_binder *b, kl_sql__bind_fn *bind, struct kl_search_call call, struct kl_expr **ret, struct kl_err *err);
 /* Expands RANK() and HIGHLIGHT(x) to two-argument calls that take their missing arguments from the text search in
  * `where`. The new call is allocated in `arena`. Any other call is returned unchanged in *ret. */
 enum kl_rc kl_sql__search_call(const PgQuery__FuncCall *f, const PgQuery__Node *where, struct kl_arena *arena,

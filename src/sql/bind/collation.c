@@ -27,10 +27,10 @@ bool kl_sql__is_collated(const PgQuery__Node *n) {
     return clause_of(n) != NULL && !kl_sql__is_byte_order(n->collate_clause);
 }
 
-enum kl_rc kl_sql__bind_collate(
-    struct kl_binder *b, const PgQuery__CollateClause *c, struct kl_expr **ret, struct kl_err *err) {
+enum kl_rc kl_sql__bind_collate(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__CollateClause *c,
+    struct kl_expr **ret, struct kl_err *err) {
     if (kl_sql__is_byte_order(c)) {
-        return kl_sql__bind_expr(b, c->arg, ret, err);
+        return bind(b, c->arg, ret, err);
     }
     kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, c->location), "this COLLATE is not supported here");
     kl_err_hint(err, "Apply it to a whole item of ORDER BY, or to a whole operand of a comparison or BETWEEN.");
@@ -74,11 +74,11 @@ static enum kl_rc to_key(struct kl_binder *b, const PgQuery__CollateClause *c, s
 }
 
 enum kl_rc kl_sql__bind_sort_value(
-    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     if (!kl_sql__is_collated(n)) {
-        return kl_sql__bind_expr(b, n, ret, err);
+        return bind(b, n, ret, err);
     }
-    KL_TRY(kl_sql__bind_expr(b, n->collate_clause->arg, ret, err));
+    KL_TRY(bind(b, n->collate_clause->arg, ret, err));
     KL_TRY(check_clause(b, n->collate_clause, *ret, err));
     KL_TRY(kl_expr_key(&b->eb, KL_KEY_ORDER, ret, err));
     return to_key(b, n->collate_clause, ret, err);
@@ -88,6 +88,7 @@ enum kl_rc kl_sql__bind_sort_value(
 
 struct comparison {
     struct kl_binder *b;
+    kl_sql__bind_fn *bind;
     int at;
     struct kl_err *err;
 };
@@ -100,7 +101,7 @@ static enum kl_rc bind_pair(const struct comparison *x, enum kl_expr_opcode op, 
     const PgQuery__CollateClause *c = NULL;
     for (size_t i = 0; i < KL_LEN(nodes); i++) {
         const bool is_collated = kl_sql__is_collated(nodes[i]);
-        KL_TRY(kl_sql__bind_expr(x->b, is_collated ? nodes[i]->collate_clause->arg : nodes[i], operands[i], x->err));
+        KL_TRY(x->bind(x->b, is_collated ? nodes[i]->collate_clause->arg : nodes[i], operands[i], x->err));
         if (is_collated) {
             c = nodes[i]->collate_clause;
             KL_TRY(check_clause(x->b, c, *operands[i], x->err));
@@ -157,14 +158,14 @@ static bool has_collation(const PgQuery__Node *n) {
 }
 
 enum kl_rc kl_sql__bind_collated_comparison(
-    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     const PgQuery__AExpr *e = n->node_case == PG_QUERY__NODE__NODE_A_EXPR ? n->a_expr : NULL;
     *ret = NULL;
     if (e == NULL || e->lexpr == NULL || e->rexpr == NULL) {
         return KL_OK;
     }
 
-    const struct comparison x = {b, kl_sql__at(b, e->location), err};
+    const struct comparison x = {b, bind, kl_sql__at(b, e->location), err};
     if (e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_OP && (has_collation(e->lexpr) || has_collation(e->rexpr))) {
         const enum kl_expr_opcode op = kl_expr__opcode(kl_pg__slice(kl_pg__string(e->name[e->n_name - 1])));
         return op >= KL_OP_EQ && op <= KL_OP_GE ? bind_comparison(&x, op, e->lexpr, e->rexpr, ret) : KL_OK;

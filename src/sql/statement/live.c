@@ -201,7 +201,7 @@ static enum kl_rc bind_order(
         bool is_column = kl_pg__is_integer(sort->node) || sort->node->node_case == PG_QUERY__NODE__NODE_COLUMN_REF;
         if (!is_column || sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING) {
             struct kl_expr *unused; /* binding it shows whether the key depends only on the row */
-            if (kl_sql__bind_sort_value(b, sort->node, &unused, err) != KL_OK) {
+            if (kl_sql__bind_sort_value(b, kl_sql__bind_expr, sort->node, &unused, err) != KL_OK) {
                 return needs_rerun(err);
             }
             *ret_sorts = false;
