@@ -66,6 +66,22 @@ test('an ambiguous file needs an option, and then gives the rows and errors of k
   check();
 });
 
+test('each column gets its own time unit, and invalid characters are replaced on request', async () => {
+  await root.ok('CREATE SHARED TABLE i.units (id INT PRIMARY KEY, sent TIMESTAMP, seen TIMESTAMP, body TEXT)');
+  const row = '{"id": 1, "sent": 1769817600, "seen": 1769817601000, "body": "a\\u0000b"}\n';
+  const { check, dialog, submit } = await choose('i.units', 'units.jsonl', row);
+  await dialog.getByRole('alert').getByText('--time-unit').waitFor();
+  await dialog.getByLabel('--time-unit').fill('sent=s\nseen=ms');
+  await dialog.getByLabel('--replace-invalid').check();
+  await dialog.getByRole('cell', { name: 'a\uFFFDb' }).waitFor();
+  await submit.click();
+  await dialog.getByText('1 row imported').waitFor();
+  assert.deepEqual(await rowsOf('SELECT sent::text, seen::text, body FROM i.units'), [
+    ['2026-01-31 00:00:00', '2026-01-31 00:00:01', 'a\uFFFDb'],
+  ]);
+  check();
+});
+
 test('a rejected row is described by the rule that it breaks', async () => {
   await root.all(`CREATE SHARED TABLE i.rooms (id INT PRIMARY KEY); INSERT INTO i.rooms VALUES (1);
     CREATE SHARED TABLE i.seats (id INT PRIMARY KEY, room INT NOT NULL REFERENCES i.rooms, price INT CHECK (price > 0))`);

@@ -32,16 +32,9 @@ const fields: Record<string, Option> = {
   },
   decimal: { label: 'Separator', choices: { '': 'Automatic', point: 'point: 1,234.5', comma: 'comma: 1.234,5' } },
   'time-unit': {
-    label: 'Time unit',
-    choices: {
-      '': 'None',
-      s: 's: seconds',
-      ms: 'ms: milliseconds',
-      us: 'us: microseconds',
-      ns: 'ns: nanoseconds',
-      days: 'days: days since 1970',
-      excel: 'excel: spreadsheet days',
-    },
+    label: 'Time units',
+    isList: true,
+    hint: 'One COLUMN=UNIT per line. The units are s, ms, us, ns, days and excel.',
   },
   rename: { label: 'Rename', isList: true, hint: 'One NAME=COLUMN per line.' },
   'skip-column': { label: 'Omit', isList: true, hint: 'One name per line, or * for all that the table lacks.' },
@@ -49,7 +42,10 @@ const fields: Record<string, Option> = {
 };
 
 export function toReaderOptions(entered: Entered): ReaderOptions {
-  const options: ReaderOptions = entered['no-header'] ? { 'no-header': true } : {};
+  const options: ReaderOptions = {};
+  for (const name of ['no-header', 'replace-invalid'].filter((flag) => entered[flag])) {
+    options[name] = true;
+  }
   for (const [name, { isList }] of Object.entries(fields)) {
     const text = entered[name];
     if (text) {
@@ -106,6 +102,7 @@ export function ImportOptions({ entered, set, advice }: Props) {
       </div>
       <div class="import-switches">
         {toggle('no-header', 'No header line')}
+        {toggle('replace-invalid', 'Replace U+0000 and half an emoji')}
         {toggle('skip-existing', 'Skip rows whose key exists')}
         {isAdmin() && toggle('history', 'History: without triggers, quotas and workers')}
       </div>
