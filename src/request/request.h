@@ -104,7 +104,7 @@ struct kl_exec {
      * values, and the sink is not called. */
     struct kl_description *describe;
     struct kl_feed *feed; /* input data for the request's only statement, which must be a COPY; NULL if there is none */
-    struct kl_exec_commit_hook *commit_hook; /* optional commit hook; requires `transaction` and at least one write */
+    struct kl_exec_commit_hook *commit_hook; /* optional commit hook; requires `transaction` */
     /* The SQL is the translation of a request of another protocol. It has neither HTTP's options nor a mark. */
     bool is_translated;
     /* Optional; requires `transaction` and a single statement. If that may write, receives its row count before the

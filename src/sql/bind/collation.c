@@ -109,7 +109,7 @@ static enum kl_rc bind_pair(const struct comparison *x, enum kl_expr_opcode op, 
     }
     if (c != NULL && clause_of(left) != NULL && clause_of(right) != NULL &&
         strcmp(name_of(clause_of(left)), name_of(clause_of(right))) != 0) {
-        return kl_fail_state_at(x->err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH, x->at,
+        return kl_fail_state_at(x->err, KL_E_TYPE, KL_STATE_COLLATION_MISMATCH, x->at,
             "collation mismatch between explicit collations \"%s\" and \"%s\"", name_of(clause_of(left)),
             name_of(clause_of(right)));
     }
