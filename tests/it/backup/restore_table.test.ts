@@ -242,3 +242,19 @@ test('a restore adds no rows that violate a concurrently validated constraint', 
   assert.match(JSON.stringify(await awaitJob(root, job)), /violates check constraint/);
   assert.equal(await root.value('SELECT count(*)::int FROM t'), 0);
 });
+
+test('RESTORE USER deletes the rows of a user who had none in the backup', async () => {
+  await using server = await Server.start();
+  const root = server.root();
+  const [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
+  await root.ok('CREATE USER TABLE notes (id INT PRIMARY KEY)');
+  await bob.ok('INSERT INTO notes VALUES (1)');
+  await runJob(root, "BACKUP DATABASE TO 'b/empty'");
+  const later = await server.createUser('later');
+  for (const user of [ann, bob, later]) await user.ok('INSERT INTO notes VALUES (2)');
+
+  await runJob(root, "RESTORE USER 'ann' FROM 'b/empty'");
+  await assertJobFails(root, "RESTORE USER 'later' FROM 'b/empty'", /has no rows of user "later"/);
+  const counts = await Promise.all([ann, bob, later].map((user) => user.value('SELECT count(*)::INT FROM notes')));
+  assert.deepEqual(counts, [0, 2, 1]);
+});

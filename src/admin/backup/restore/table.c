@@ -37,6 +37,7 @@ struct job {
     bool is_closed;  /* row-level security was disabled on the new table, which denies all access to users */
     bool is_revoked; /* all privileges on the new table were revoked */
     bool disables_triggers;
+    bool has_account; /* the backup has the account of run.user */
     struct kl__reverted_migrations reverted;
 };
 
@@ -99,7 +100,14 @@ static enum kl_rc check_found(const struct job *j, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Fails if the restore is for one user and loaded no partition of that user. */
+static enum kl_rc note_account(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
+    struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)ctx, struct job, run);
+    j->has_account |= d->kind == KL__BACKUP_USER && kl_slice_eq(d->name, j->run.user);
+    return KL_OK;
+}
+
+/* Fails if the restore is for one user and loaded no partition of that user. RESTORE USER needs only the account, which
+ * shows that the user had no rows and that the name is not mistyped. */
 static enum kl_rc check_loaded(const struct job *j, struct kl_err *err) {
     if (j->run.partitions > 0 || j->run.user.ptr == NULL) {
         return KL_OK;
@@ -107,6 +115,9 @@ static enum kl_rc check_loaded(const struct job *j, struct kl_err *err) {
     if (kl__restore_erased_us(&j->run, j->run.user) > 0) {
         return kl_fail(
             err, KL_E_EXEC, "user \"%.*s\" was erased since the backup, and cannot be restored", KL_FMT(j->run.user));
+    }
+    if (j->has_account && j->name.len == 0) {
+        return KL_OK;
     }
     return kl_fail(err, KL_E_NOT_FOUND, "the backup has no rows of user \"%.*s\"%s%s", KL_FMT(j->run.user),
         j->name.len > 0 ? " in " : "", j->name.len > 0 ? j->run.tables[0].table->qualified.ptr : "");
@@ -267,7 +278,7 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
         }
     }
     kl_auto_map names = {0};
-    KL_TRY(kl__restore_find_with_names(run, is_wanted, NULL, &names, err));
+    KL_TRY(kl__restore_find_with_names(run, is_wanted, note_account, &names, err));
     KL_TRY(find_targets(j, err));
     KL_TRY(check_found(j, err));
     KL_TRY(kl__restore_confirm_selection(run, err));
