@@ -5,6 +5,7 @@
  * after a crash. Ids are never reused, so leftover rows are invisible and only waste space.
  *
  * The job is a walk (writer/walk.h). Storage usage needs no update, because ledgers ignore dropped tables. */
+#include "storage/archive/cleanup.h"
 #include "base/fault.h"
 #include "kv/key.h"
 #include "storage/archive/archive.h"
@@ -68,8 +69,7 @@ static enum kl_rc add_item_and_delete(struct kl__walk *walk, struct kl_err *err)
     return delete_keys(walk, err);
 }
 
-/* Marks a partition's segment files as garbage. */
-static enum kl_rc forget_segments(
+enum kl_rc kl__cleanup_forget_segments(
     struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
     struct kl__garbage_segments files = {.scope = *scope, .dropped_table = table};
     struct kl_segment *list;
@@ -96,7 +96,7 @@ static enum kl_rc apply_items(struct kl__walk *walk, struct kl__writer *w, struc
         if (cf == KL_CF_IDX) {
             KL_TRY(kl__file_forget(w, s, &scope, id, kl_file_column_key_last(key), KL__FILE_DELETED, err));
         } else if (cf == KL_CF_SEG) {
-            KL_TRY(forget_segments(w, s, &scope, id, err));
+            KL_TRY(kl__cleanup_forget_segments(w, s, &scope, id, err));
         } else {
             kl__due_put(
                 w->engine, &(struct kl__due_key){s->id, kl_clock_wall_ms() / 1000, KL__DUE_HISTORY, 0, scope.user});

@@ -157,7 +157,8 @@ static void copy_holds(struct copying *c) {
     }
 }
 
-/* Returns the size up to which a shard's batch may grow, beside the transaction's other batches. */
+/* Returns the size limit for the batch of `shard`. All batches of the transaction share one limit, so the bytes in its
+ * other batches are subtracted. */
 static size_t max_batch_bytes(const struct kl__writer *w, uint16_t shard) {
     const size_t share = w->engine->cluster != NULL ? CLUSTER_BUDGET_SHARE : BUDGET_SHARE;
     size_t bytes = KL_MIN(kl_charge_limit(w->drain.charge) / share, BATCH_BYTES_MAX);

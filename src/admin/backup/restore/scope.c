@@ -4,6 +4,7 @@
 #include "admin/backup/restore/groups.h"
 #include "base/fault.h"
 #include "storage/archive/archive.h"
+#include "storage/archive/cleanup.h"
 #include "storage/files/garbage.h"
 #include "storage/files/origins.h"
 #include "storage/history/format.h"
@@ -109,18 +110,8 @@ static enum kl_rc add_deletions(
 /* Marks the loaded segments as garbage, in the commit that deletes the keys. */
 static enum kl_rc apply_removal(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct removal *r = KL_CONTAINER_OF(c, struct removal, awaited.cmd);
-    struct kl_table loaded = {.id = r->id, .qualified = KL_S("that was loaded")};
-    const struct kl__partition partition = {.engine = w->engine, .table = &loaded, .scope = r->scope};
-    struct kl__garbage_segments files = {.scope = r->scope, .dropped_table = r->id};
-    struct kl_segment *list;
-    KL_TRY(kl__segments(&partition, &w->scratch, &list, &files.n, &c->err));
-    if (files.n > 0) {
-        files.list = list;
-        kl__garbage_segments(w, s, &files);
-    }
     if (kl__may_have_segments(w->engine, r->id)) {
-        char key[KL__COLD_KEY_BYTES];
-        kl_batch_del(s->batch, KL_CF_META, kl__cold_table_key(r->id, s->id, key));
+        KL_TRY(kl__cleanup_forget_segments(w, s, &r->scope, r->id, &c->err));
     }
     kl_batch_append(s->batch, r->deletions, NULL);
     return KL_OK;
