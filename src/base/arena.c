@@ -13,6 +13,7 @@
  * limit. `cur` and `end` are 16-byte aligned and point into `head`, or are NULL if there is no chunk. Under
  * AddressSanitizer, all unallocated memory is poisoned, so that a use after a rewind is detected. An arena has one
  * owner at a time. */
+#include "base/arena_release.h"
 #include "base/internal.h"
 #include "base/mem.h"
 
@@ -283,6 +284,28 @@ char *kl_arena_printf(struct kl_arena *a, const char *fmt, ...) {
     }
     va_end(again);
     return p;
+}
+
+/* Returns true if `p` points into the chunk or into one of its big blocks. */
+static bool owns(const struct kl_arena_chunk *c, const void *p) {
+    const struct big_block *big = c->bigs;
+    while (big != NULL && (uintptr_t)p - (uintptr_t)big >= big->size) {
+        big = big->older;
+    }
+    return big != NULL || (uintptr_t)p - (uintptr_t)c < c->size;
+}
+
+void kl_arena_release_before(struct kl_arena *a, const void *p) {
+    struct kl_arena_chunk *kept = a->head;
+    while (!owns(kept, p)) {
+        kept = kept->older;
+        KL_ASSERT(kept != NULL);
+    }
+    while (kept->older != NULL) {
+        struct kl_arena_chunk *c = kept->older;
+        kept->older = c->older;
+        free_chunk(a, c);
+    }
 }
 
 struct kl_arena_mark kl_arena_mark(struct kl_arena *a) {

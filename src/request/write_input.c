@@ -1,4 +1,5 @@
 /* Prepares an INSERT, UPDATE or DELETE, and computes its input rows in the query pool. */
+#include "base/arena_release.h"
 #include "request/groups/cross_shard.h"
 #include "request/run.h"
 #include "sql/exec/routine.h"
@@ -6,6 +7,10 @@
 #include "sql/expr/seq.h"
 #include "sql/plan/step.h"
 #include "storage/writer/pool.h"
+
+/* The input of an INSERT is freed in steps of this many rows, if it has more than RELEASED_BYTES. */
+#define RELEASED_ROWS 2048
+#define RELEASED_BYTES ((size_t)1 << 20)
 
 void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x) {
     *x = (struct kl__write){.ctx = &r->ctx, .bound = b, .with_subqueries = kl__write_with_subqueries};
@@ -65,6 +70,22 @@ static enum kl_rc stream_query(struct kl__write *x, struct kl_sink *to, struct k
     return rc;
 }
 
+/* Implements kl__write.stream_input for collected rows, and frees them as they are written. */
+static enum kl_rc consume_rows(struct kl__write *x, struct kl_sink *to, struct kl_err *err) {
+    struct kl__rows *rows = x->input_rows;
+    struct kl__rows_pos pos = {0};
+    const struct kl_val *vals;
+    enum kl_rc rc = to->begin(to, rows->cols, rows->n_cols, err);
+    for (size_t i = 1; rc == KL_OK && (vals = kl__rows_next(rows, &pos)) != NULL; i++) {
+        if (i % RELEASED_ROWS == 0) {
+            kl_arena_release_before(&rows->arena, pos.chunk);
+        }
+        rc = to->row(to, vals, err);
+    }
+    kl__rows_clear(rows);
+    return rc;
+}
+
 /* Collects the rows of a query, and lets the host of its functions know that they have not been written yet. */
 static enum kl_rc collect_query(
     struct kl__run *r, struct kl__write *x, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
@@ -87,6 +108,7 @@ enum kl_rc kl__write_query(
         x->input_rows = kl__rows_new(r->ctx.charge);
     }
     kl__rows_clear(x->input_rows);
+    x->stream_input = NULL;
 
     const struct kl_plan *p = x->bound->plan;
     if (p->kind == KL_PLAN_INSERT && p->write->query->uses & KL_USES_STATEMENTS && r->ctx.routines != NULL &&
@@ -97,6 +119,13 @@ enum kl_rc kl__write_query(
 
     KL_TRY(kl_sql_query_values(x->bound, x->bound->plan->write->query, arena, &q, err));
     KL_TRY(collect_query(r, x, &q, w, err));
+
+    /* A write that is repeated runs its query again, unless its table is a STREAM table. */
+    const bool is_long = x->input_rows->arena.used > RELEASED_BYTES;
+    if (is_long && p->kind == KL_PLAN_INSERT && p->table->type != KL_TABLE_STREAM && x->rejected_rows == NULL) {
+        x->stream_input = consume_rows;
+    }
+
     /* For UPDATE and DELETE, the first column only identifies the row. */
     return kl__check_stored_seqs(x->input_rows, p->kind == KL_PLAN_INSERT ? 0 : 1, err);
 }

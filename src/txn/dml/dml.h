@@ -64,7 +64,7 @@ struct kl__write {
     const struct kl__prefetched *prefetched;
     size_t prefetched_changes;
     /* If set, an INSERT calls it to receive its input rows one at a time, so that the functions of its query see the
- * earlier rows. `input_rows` is then empty. */
+     * earlier rows, or so that `input_rows` is freed meanwhile. */
     enum kl_rc (*stream_input)(struct kl__write *x, struct kl_sink *to, struct kl_err *err);
     /* Calls `write` while d->ev can evaluate the plan's subqueries. Required if kl_write_has_subqueries is true. */
     enum kl_rc (*with_subqueries)(struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d));

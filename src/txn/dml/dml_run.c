@@ -224,7 +224,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     /* A rejected write uses no quota, so a user could repeat it endlessly while its triggers hold locks. */
     size_t n_input = kl__write_n_rows(x);
     if (inserts_all_values(x)) {
-        KL_TRY(kl__quota_check_insert(w, x->ctx->session, t, x->stream_input != NULL ? 1 : n_input, err));
+        KL_TRY(kl__quota_check_insert(w, x->ctx->session, t, KL_MAX(n_input, (size_t)(x->stream_input != NULL)), err));
     }
     KL_TRY(kl__lock_table_for_rows(w, x->ctx->locker, t, x->ctx->session->user, KL_LOCK_ROW_EXCLUSIVE));
 
