@@ -178,26 +178,38 @@ bool kl__workspace_try_fast_prepare(struct kl__workspace *ws) {
 
 /* ---- on the writer thread ---- */
 
-void kl__txn_mark_archived(
-    struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, int64_t upto) {
-    const struct kl__partition partition = kl__txn_partition(ws, p, NULL);
-    for (size_t i = 0; i < ws->writer.n_changes; i++) {
-        const struct kl_change *c = &ws->writer.changes[i];
-        if (c->prev_seq > p->watermark && c->prev_seq <= upto && c->table->id == p->table->id &&
-            kl_slice_eq(c->user, p->scope.user)) {
-            kl__cold_mark_dead(s, &partition, c->prev_seq);
+void kl__txn_mark_archived(struct kl__workspace *ws, struct kl__writer *w) {
+    struct kl__txn_partition *p = ws->partitions;
+    while (p != NULL && p->archived_upto <= p->archived_after) {
+        p = p->next;
+    }
+    if (p == NULL) {
+        return;
+    }
+
+    /* One pass serves all partitions, because a transaction may have one for each user. */
+    for (const struct kl_change *c = ws->writer.changes; c < ws->writer.changes + ws->writer.n_changes; c++) {
+        p = kl__txn_partition_of(ws, c, p);
+        if (c->prev_seq > p->archived_after && c->prev_seq <= p->archived_upto) {
+            const struct kl__partition partition = kl__txn_partition(ws, p, NULL);
+            kl__cold_mark_dead(kl__writer_shard(w, p->scope.shard), &partition, c->prev_seq);
+        }
+    }
+    for (p = ws->partitions; w == &ws->writer && p != NULL; p = p->next) {
+        if (p->archived_upto > p->archived_after) {
+            p->watermark = p->archived_upto;
+            p->marks_end = kl_batch_count(kl__writer_shard(w, p->scope.shard)->batch);
         }
     }
 }
 
-/* Prepares the commit of one written partition: checks that its user has not been erased, marks replaced rows that have
- * been archived since, and invalidates its cached maximum key. */
+/* Prepares the commit of one written partition: checks that its user has not been erased, finds the rows that have been
+ * archived since, and invalidates its cached maximum key. */
 static enum kl_rc commit_partition(
-    struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, struct kl_err *err) {
+    struct kl__workspace *ws, struct kl__txn_partition *p, struct kl__shard *s, struct kl_err *err) {
     KL_ASSERT(p->written && s->id == p->scope.shard);
     struct kl_key key;
     struct kl__partition now = kl__txn_partition(ws, p, NULL);
-    int64_t upto = 0;
     now.batch = s->batch;
 
     bool has_owners =
@@ -209,10 +221,7 @@ static enum kl_rc commit_partition(
     /* Archiving a row is not a conflict. However, the private batch deletes only the hot copy of a version that was
      * archived later, so the version would reappear without a mark. */
     if (kl__may_have_segments(ws->engine, p->table->id)) {
-        KL_TRY(kl__flush_watermark(s, &now, &upto, err));
-    }
-    if (upto > p->watermark) {
-        kl__txn_mark_archived(ws, p, s, upto);
+        KL_TRY(kl__flush_watermark(s, &now, &p->archived_upto, err));
     }
 
     kl_key_partition(&key, &p->scope, p->table->id);
@@ -380,6 +389,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
         KL_TRY(kl__all_users_check_catalog(w, err));
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        p->archived_after = p->archived_upto = p->watermark;
         if (p->locked) {
             kl__note_unchanged_row(p->table->id, p->newest_locked);
         }
@@ -387,6 +397,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
             KL_TRY(commit_partition(ws, p, kl__shard(ws->engine, p->scope.shard), err));
         }
     }
+    kl__txn_mark_archived(ws, w);
     KL_TRY(kl__workspace_commit_topic_ops(ws, w, err));
     KL_TRY(commit_notifications(ws, w, err));
 

@@ -29,11 +29,12 @@ struct kl__txn_partition {
     int64_t first_seen, first_horizon, first_ms;
     int64_t newest_locked; /* upper bound for the origin_seq of the locked rows */
     size_t first_change;   /* index of the change that has set `written` */
-    size_t marks_end;      /* number of operations in the private batch after the latest kl__txn_mark_archived */
-    bool has_lost_marks;   /* true if the latest rollback has ended before marks_end */
-    bool used;             /* true if a statement has completed since the partition's rows were first used */
-    bool ddl_only;         /* true if the transaction has altered or dropped the table, but has not used its rows */
-    uint64_t children;     /* kl__txn_children_digest of committed_table */
+    /* the versions for kl__txn_mark_archived have a _seq above the first value, and up to the second */
+    int64_t archived_after, archived_upto;
+    size_t marks_end;  /* number of operations in the private batch after the latest kl__txn_mark_archived */
+    bool used;         /* true if a statement has completed since the partition's rows were first used */
+    bool ddl_only;     /* true if the transaction has altered or dropped the table, but has not used its rows */
+    uint64_t children; /* kl__txn_children_digest of committed_table */
     struct kl__write_filter *filters; /* see write_filters.c */
     struct kl__range_reads *ranges;   /* see range_reads.c */
     /* fields used by policy_reads.c */
@@ -264,10 +265,10 @@ enum kl_rc kl__txn_validate_watched_parent(
     const struct kl__workspace *ws, const struct kl_table *t, const struct kl__watched *w, struct kl_err *err);
 
 /* ---- commit.c ---- */
-/* Adds delete marks to s->batch for the row versions that the transaction replaced and that were archived later, that
- * is, with a _seq between p->watermark and `upto`. */
-void kl__txn_mark_archived(
-    struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, int64_t upto);
+/* Adds delete marks for the row versions that the transaction replaced and that were archived later. The caller sets
+ * archived_after and archived_upto in every partition. The marks go to the batches of `w`, which is the private writer
+ * or the one that commits. For the former, the watermarks advance to archived_upto. */
+void kl__txn_mark_archived(struct kl__workspace *ws, struct kl__writer *w);
 /* Discards the files to which a large transaction's changes were written before its commit, if there are any. */
 void kl__txn_drop_bulks(struct kl__workspace *ws);
 

@@ -112,7 +112,7 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
     KL_TRY(kl__txn_validate(ws, snap, &n, err));
 
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        int64_t before = p->watermark, now = 0;
+        p->archived_after = p->archived_upto = p->watermark;
         const struct kl__partition partition = kl__txn_partition(ws, p, snap);
         if (!kl__txn_depends_on(p)) {
             /* Validation skips a partition that the transaction does not depend on, so update its recorded state to the
@@ -122,17 +122,14 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
         }
 
         if (kl__may_have_segments(ws->engine, p->table->id)) {
-            KL_TRY(kl__watermark(&partition, &now, err));
+            KL_TRY(kl__watermark(&partition, &p->archived_upto, err));
         }
-        if (now > before && ws->writer.thread == KL_THREAD_LOOP && !kl__workspace_is_small(ws)) {
+        if (p->archived_upto > p->archived_after && ws->writer.thread == KL_THREAD_LOOP &&
+            !kl__workspace_is_small(ws)) {
             return KL_E_NEEDS_POOL; /* marking visits all changes */
         }
-        if (now > before) {
-            kl__txn_mark_archived(ws, p, kl__writer_shard(&ws->writer, p->scope.shard), now);
-            p->watermark = now;
-            p->marks_end = kl_batch_count(kl__writer_shard(&ws->writer, p->scope.shard)->batch);
-        }
     }
+    kl__txn_mark_archived(ws, &ws->writer);
 
     for (size_t i = 0; i < ws->writer.n_own; i++) {
         kl_batch_set_snapshot(ws->shards[i].batch, snap);
@@ -288,25 +285,18 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         p->written &= p->first_change < s->n_changes;
         p->locked &= ws->n_locked_rows > 0;
-        p->has_lost_marks = kl_batch_count(kl__writer_shard(w, p->scope.shard)->batch) < p->marks_end;
     }
     if (ws->own != NULL) {
         kl__txn_restore_definitions(ws, &s->definitions);
     }
 
+    /* Delete marks may have been added after the savepoint for rows that were replaced before it and archived since.
+     * The rollback has removed those marks too, so add them again. */
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        /* Delete marks may have been added after the savepoint for rows that were replaced before it and archived
-         * since. The rollback has removed those marks too, so add them again. */
-        int64_t upto = p->watermark;
-        struct kl__shard *shard = kl__writer_shard(w, p->scope.shard);
-        if (!p->has_lost_marks) {
-            continue;
-        }
-        p->watermark = 0;
-        kl__txn_mark_archived(ws, p, shard, upto);
-        p->watermark = upto;
-        p->marks_end = kl_batch_count(shard->batch);
+        p->archived_after = 0;
+        p->archived_upto = kl_batch_count(kl__writer_shard(w, p->scope.shard)->batch) < p->marks_end ? p->watermark : 0;
     }
+    kl__txn_mark_archived(ws, w);
 }
 
 void kl__workspace_mark(struct kl__workspace *ws, bool set) {

@@ -420,3 +420,17 @@ test('a job that a follower has forwarded resumes on a new leader', { list: 'tes
   assert.equal((await awaitJob(root, await latestJob())).status, 'completed');
   assert.equal(await count('app.t WHERE n = 1'), 301);
 });
+
+test('a transaction replaces the rows of all users that are archived before its commit', async () => {
+  const owners = users.slice(0, 12);
+  for (const next of ['', 'SELECT 1;', `SAVEPOINT s; ${all('DELETE FROM T WHERE id = 2')}; ROLLBACK TO s;`]) {
+    const t = await notes(owners);
+    const wire = await connect();
+    const update = (id: number) => all(`UPDATE ${t} SET n = 1 WHERE id = ${id}`);
+    await wire.rows(`BEGIN; ${update(1)}; ${update(2)}`);
+    assert.equal((await awaitJob(root, jobOf(await root.message(`STORAGE FLUSH TABLE ${t}`))!)).status, 'completed');
+    await wire.rows(`${next.replace('FROM T', `FROM ${t}`)} COMMIT`);
+    wire.close();
+    assert.deepEqual([await count(t), await count(`${t} WHERE n = 1`)], [24, 24]);
+  }
+});
