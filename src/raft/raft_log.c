@@ -150,6 +150,22 @@ static void recycle_segment(struct kl__raft_log *l, uint32_t segment) {
     }
 }
 
+/* Writes an unencrypted record in parts, so that the buffer does not hold a copy of a large entry. */
+static void put_in_parts(struct kl__raft_log *l, const struct kl__record *r) {
+    const uint64_t checksum = kl__record_put_head(&l->out, r, l->codec.segment);
+    l->at += KL__RECORD_BYTES - sizeof(checksum);
+    for (struct kl_slice rest = r->bytes; rest.len > 0;) {
+        const size_t n = KL_MIN(rest.len, WRITE_BYTES);
+        write_out(l);
+        kl_buf_append(&l->out, rest.ptr, n);
+        KL_ASSERT(!l->out.failed);
+        l->at += n;
+        rest = kl_slice_from(rest, n);
+    }
+    kl_buf_le64(&l->out, checksum);
+    l->at += sizeof(checksum);
+}
+
 /* Buffers one record for the current segment. For an entry, also records its file position in l->extents. */
 static void put(struct kl__raft_log *l, struct kl__record r) {
     if (l->err.rc != KL_OK) {
@@ -158,15 +174,18 @@ static void put(struct kl__raft_log *l, struct kl__record r) {
 
     /* Recovery uses this position to distinguish a torn write from corruption; see raft_log_start.c. */
     r.synced = l->synced_to;
-    size_t before = l->out.len;
-    kl__segment_put(&l->codec, l->at, &r, &l->out);
-    size_t bytes = l->out.len - before;
-    l->at += bytes;
+    const size_t start = l->at, before = l->out.len;
+    if (l->codec.keys == NULL && r.bytes.len > WRITE_BYTES) {
+        put_in_parts(l, &r);
+    } else {
+        kl__segment_put(&l->codec, l->at, &r, &l->out);
+        l->at += l->out.len - before;
+    }
     KL_ASSERT(!l->out.failed);
 
     if (r.kind == KL__RECORD_ENTRY) {
         pthread_mutex_lock(&l->lock);
-        kl__extents_add(&l->extents, r.index, kl__position(l->segment, l->at - bytes), kl__position(l->segment, l->at));
+        kl__extents_add(&l->extents, r.index, kl__position(l->segment, start), kl__position(l->segment, l->at));
         pthread_mutex_unlock(&l->lock);
     }
     if (l->out.len >= WRITE_BYTES) {

@@ -7,8 +7,7 @@
 #define EXTENT_BYTES 65536
 #define RETAINED_BYTES ((size_t)2 << 20) /* a larger buffer is freed after use */
 
-void kl__record_put(struct kl_buf *out, const struct kl__record *r, uint32_t segment) {
-    size_t at = out->len;
+static void put_head(struct kl_buf *out, const struct kl__record *r) {
     KL_ASSERT(r->bytes.len < UINT32_MAX - KL__RECORD_BYTES);
     kl_buf_le32(out, (uint32_t)(KL__RECORD_BYTES + r->bytes.len));
     kl_buf_u8(out, (uint8_t)r->kind);
@@ -18,6 +17,24 @@ void kl__record_put(struct kl_buf *out, const struct kl__record *r, uint32_t seg
     kl_buf_le64(out, r->term);
     kl_buf_le64(out, r->commit);
     kl_buf_le64(out, r->synced);
+}
+
+uint64_t kl__record_put_head(struct kl_buf *out, const struct kl__record *r, uint32_t segment) {
+    const size_t at = out->len;
+    put_head(out, r);
+    XXH3_state_t *state = XXH3_createState();
+    KL_ASSERT(state != NULL && !out->failed);
+    XXH3_64bits_reset_withSeed(state, segment);
+    XXH3_64bits_update(state, out->data + at, out->len - at);
+    XXH3_64bits_update(state, r->bytes.ptr, r->bytes.len);
+    const uint64_t checksum = XXH3_64bits_digest(state);
+    XXH3_freeState(state);
+    return checksum;
+}
+
+void kl__record_put(struct kl_buf *out, const struct kl__record *r, uint32_t segment) {
+    size_t at = out->len;
+    put_head(out, r);
     kl_buf_slice(out, r->bytes);
     if (!out->failed) {
         kl_buf_le64(out, XXH3_64bits_withSeed(out->data + at, out->len - at, segment));
@@ -79,9 +96,9 @@ static void reset_buffer(struct kl_buf *b) {
 /* Appends a record whose payload is c->frame. */
 static void put_frame(struct kl__segment_codec *c, enum kl__record_kind kind, uint64_t synced, struct kl_buf *out) {
     out->failed |= c->plain.failed || c->frame.failed;
+    reset_buffer(&c->plain); /* before the next copy of a large entry */
     kl__record_put(
         out, &(struct kl__record){.kind = kind, .synced = synced, .bytes = kl_buf_view(&c->frame)}, c->segment);
-    reset_buffer(&c->plain);
     reset_buffer(&c->frame);
 }
 

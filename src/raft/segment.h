@@ -40,6 +40,8 @@ struct kl__record {
 };
 /* Appends a record, with its checksum for the given segment, to `out`. */
 void kl__record_put(struct kl_buf *out, const struct kl__record *r, uint32_t segment);
+/* Appends only the fields before the payload, and returns the checksum, which the caller appends after the payload. */
+uint64_t kl__record_put_head(struct kl_buf *out, const struct kl__record *r, uint32_t segment);
 /* Parses the record at the start of `from`. Returns its length, or 0 if it is incomplete or invalid. */
 size_t kl__record_get(struct kl_slice from, uint32_t segment, struct kl__record *ret);
 
