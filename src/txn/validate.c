@@ -97,25 +97,37 @@ static void note_locked(struct kl__workspace *ws, size_t spare) {
     }
 }
 
+/* Stores the versions that a change adds to ws->replaced in `ret`, and returns their number. */
+static size_t replaced_versions(const struct kl_change *c, int64_t ret[2]) {
+    /* Other transactions cannot see a provisional version, so replacing one is never a conflict. */
+    if (c->prev_seq == 0 || c->prev_seq >= KL_PROVISIONAL_SEQ) {
+        return 0;
+    }
+    struct kl_row_head head;
+    KL_MUST(kl_row_head(c->new_row, c->seq, &head) == KL_OK);
+    ret[0] = c->prev_seq;
+    ret[1] = head.origin_seq;
+    return 1 + (head.origin_seq != c->prev_seq);
+}
+
 void kl__txn_reserve_replaced(struct kl__workspace *ws, size_t spare) {
     const struct kl__writer *w = &ws->writer;
+    int64_t seqs[2];
     note_locked(ws, spare);
 
-    /* Each change adds up to two values, so this keeps the set at most half full, and find_slot terminates. */
-    if (ws->replaced.cap < 4 * (w->n_changes + spare)) {
-        empty_set(&ws->replaced, 2 * (w->n_changes + spare));
+    /* The set stays at most half full, so find_slot terminates. */
+    size_t n = ws->replaced.n + KL_LEN(seqs) * spare;
+    for (size_t i = ws->n_noted; i < w->n_changes; i++) {
+        n += replaced_versions(&w->changes[i], seqs);
+    }
+    if (ws->replaced.cap < 2 * n) {
+        empty_set(&ws->replaced, n);
         ws->n_noted = 0;
     }
 
-    /* Other transactions cannot see a provisional version, so replacing one is never a conflict. */
     for (size_t i = ws->n_noted; i < w->n_changes; i++) {
-        const struct kl_change *c = &w->changes[i];
-        struct kl_row_head head;
-        if (c->prev_seq != 0 && c->prev_seq < KL_PROVISIONAL_SEQ) {
-            enum kl_rc rc = kl_row_head(c->new_row, c->seq, &head);
-            KL_ASSERT(rc == KL_OK);
-            add_seq(&ws->replaced, c->prev_seq, i);
-            add_seq(&ws->replaced, head.origin_seq, i);
+        for (size_t k = replaced_versions(&w->changes[i], seqs); k-- > 0;) {
+            add_seq(&ws->replaced, seqs[k], i);
         }
     }
     ws->n_noted = w->n_changes;

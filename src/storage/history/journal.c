@@ -472,10 +472,11 @@ static enum kl_rc charge_entry(struct kl__writer *w, struct kl_charge *charge, s
     return before / CHECKED_BYTES != (before + bytes) / CHECKED_BYTES ? w->charge_change(w, NULL, err) : KL_OK;
 }
 
-enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_charge *charge, struct kl_err *err) {
+/* Does the work of kl__journal_put_entries, and leaves its temporary arrays in the scratch arena. */
+static enum kl_rc put_entries(struct kl__writer *w, struct kl_charge *charge, struct kl_err *err) {
     struct kl__journal *j = w->journal;
     size_t max_changes = w->n_changes - j->first, n = 0;
-    const struct kl_change **recorded = KL_ARENA_ARRAY(&w->drain, const struct kl_change *, 3 * max_changes + 1);
+    const struct kl_change **recorded = KL_ARENA_ARRAY(&w->scratch, const struct kl_change *, 3 * max_changes + 1);
     KL_TRY_ALLOC(recorded != NULL, err);
     const struct kl_change **firsts = recorded + max_changes, **sources = firsts + max_changes;
     j->record.covers_cascades = true;
@@ -520,6 +521,13 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_charge *charg
     KL_TRY(rc);
     put_marks(w);
     return KL_WRITES(KL_FORMAT_0_4) ? list_other_tables(w, err) : KL_OK;
+}
+
+enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_charge *charge, struct kl_err *err) {
+    const struct kl_arena_mark mark = kl_arena_mark(&w->scratch);
+    const enum kl_rc rc = put_entries(w, charge, err);
+    kl_arena_rewind(&w->scratch, mark);
+    return rc;
 }
 
 /* ---- records ---- */
