@@ -18,6 +18,7 @@
 #define VERSION 1
 #define HEAD_BYTES 30
 #define PREFIX 0
+#define BORROWED_BYTES_MIN 32 /* a shorter value is cheaper to copy */
 
 static bool has_prefix(enum kl_cf cf) { return cf != KL_CF_META && cf != KL_CF_LOG; }
 
@@ -254,6 +255,19 @@ enum kl_rc kl_entry_apply(const struct kl_entry *e, const struct kl_op *op, stru
         return fail_corrupt(err);
     }
     apply_op(b, op, kl_key_view(&key), op->kind == KL_OP_RANGE ? kl_key_view(&to) : op->value);
+    return KL_OK;
+}
+
+enum kl_rc kl_entry_apply_borrowed(
+    const struct kl_entry *e, const struct kl_op *op, struct kl_batch *b, struct kl_err *err) {
+    if (op->kind != KL_OP_PUT || !has_prefix(op->cf) || op->value.len < BORROWED_BYTES_MIN) {
+        return kl_entry_apply(e, op, b, err);
+    }
+    struct kl_key key;
+    if (!put_key(e, op->key, &key)) {
+        return fail_corrupt(err);
+    }
+    kl_batch_put_borrowed(b, op->cf, kl_key_view(&key), op->value, 0);
     return KL_OK;
 }
 

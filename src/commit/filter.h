@@ -12,5 +12,8 @@ void kl_entry_encode_op(const struct kl_entry *e, const struct kl_op *op, struct
 void kl_entry_add_encoded(struct kl_entry_writer *w, struct kl_slice op);
 /* Ends the current section, which may be empty, with the section header in `e`. */
 enum kl_rc kl_entry_end_section(struct kl_entry_writer *w, const struct kl_entry *e, struct kl_err *err);
+/* Works like kl_entry_apply, but the batch borrows a long value from the entry, which must outlive the operation. */
+enum kl_rc kl_entry_apply_borrowed(
+    const struct kl_entry *e, const struct kl_op *op, struct kl_batch *b, struct kl_err *err);
 
 #endif

@@ -13,8 +13,8 @@
  * Operations enter the hash table only at the next lookup, because a long INSERT may never do one. They are sorted only
  * for iterators (batch_cursor.c).
  *
- * A transaction's batch is copied by its commit, so its buffer need not be a valid write batch. A borrowed value
- * (batch_memory.h) is replaced with a pointer there, and kl_batch_sort reorders only the array.
+ * A borrowed value (batch_memory.h) is replaced with a pointer in the buffer, and kl_batch_sort reorders only the
+ * array. The buffer is then not a valid write batch, and the commit has to copy the operations.
  *
  * A copy is a position in its source, whose buffers and indexes it shares. While a source has copies, it keeps the
  * buffers that it outgrows, so their iterators stay valid.
@@ -65,6 +65,7 @@ struct kl_batch {
     size_t len, cap;
     size_t bytes;     /* the size in RocksDB's format, which equals `len` unless is_indirect is set */
     bool is_indirect; /* the batch has been sorted, or has borrowed a value, since it was cleared */
+    bool is_sorted;   /* the operations may have another order than in `rep` */
     struct kl_batch__op *ops;
     size_t n_ops, cap_ops;
     uint32_t *heads; /* for each bucket, 1 + index of its newest operation, or 0 if it is empty */
@@ -112,6 +113,7 @@ struct kl_batch *kl_batch_copy(const struct kl_batch *b) {
         .len = b->len,
         .bytes = b->bytes,
         .is_indirect = b->is_indirect,
+        .is_sorted = b->is_sorted,
         .ops = b->ops,
         .n_ops = b->n_ops,
         .range_op = b->range_op,
@@ -408,15 +410,48 @@ const struct kl_batch__op *kl_batch__append_op(struct kl_batch *to, const struct
     return taken;
 }
 
-void kl_batch_append(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs) {
-    reserve(to, to->len + from->bytes + SPARE_BYTES, to->n_ops + from->n_ops + SPARE_OPS);
+/* Returns true if `row` is the value of the operation with its final _seq values. */
+static bool is_final_row(const struct kl_batch *b, const struct kl_batch__op *op, const struct kl_snowflake_block *seqs,
+    struct kl_slice row) {
+    const struct kl_slice value = kl_batch__value(b, op);
+    if (row.len == 0 || row.ptr + row.len == value.ptr + value.len) {
+        return row.len > 0;
+    }
+    char bytes[KL_ROW_HEAD_MAX];
+    struct kl_slice body;
+    const struct kl_slice head = kl_row_resolve_seqs(value, kl_key_row_seq(kl_batch__key(b, op)), seqs, bytes, &body);
+    return kl_slice_starts_with(row, head) && kl_slice_eq(kl_slice_from(row, head.len), body);
+}
+
+/* Appends an operation that borrows its row. Returns false if `rows` lacks it. */
+static bool borrow_row(struct kl_batch *to, const struct kl_batch *from, const struct kl_batch__op *op,
+    const struct kl_snowflake_block *seqs, const struct kl_final_rows *rows) {
+    if (!op->is_borrowed || op->at != (KL_SEQ_IN_KEY | KL_SEQ_IN_ROW)) {
+        return false;
+    }
+    const struct kl_slice key = kl_batch__key(from, op), row = rows->find(rows, kl_key_row_seq(key));
+    if (!is_final_row(from, op, seqs, row)) {
+        return false;
+    }
+    kl_batch_put_borrowed(to, op->cf, key, row, op->at);
+    resolve_seq(to->rep + to->ops[to->n_ops - 1].key_at + key.len, seqs);
+    return true;
+}
+
+void kl_batch_append_borrowing(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs,
+    const struct kl_final_rows *rows) {
+    reserve(to, to->len + (rows != NULL ? from->len : from->bytes) + SPARE_BYTES, to->n_ops + from->n_ops + SPARE_OPS);
     for (const struct kl_batch__op *op = from->ops; op < from->ops + from->n_ops; op++) {
         if (op->range) {
             kl_batch_del_range(to, op->cf, kl_batch__key(from, op), kl_batch__value(from, op));
-        } else {
+        } else if (rows == NULL || !borrow_row(to, from, op, seqs, rows)) {
             kl_batch__append_op(to, from, op, seqs);
         }
     }
+}
+
+void kl_batch_append(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs) {
+    kl_batch_append_borrowing(to, from, seqs, NULL);
 }
 
 void kl_batch__attach_bulk(struct kl_batch *b, struct kl_bulk *bulk, struct kl_slice name) {
@@ -467,7 +502,7 @@ void kl_batch_clear(struct kl_batch *b) {
     KL_ASSERT(b->source == NULL && b->n_copies == 0);
     b->n_saves = 0;
     b->n_scans = 0;
-    b->is_indirect = false;
+    b->is_indirect = b->is_sorted = false;
     memset(b->tables, 0, sizeof(b->tables));
     if (b->cap <= KEEP_BYTES && b->n_heads <= KEEP_OPS) {
         truncate_batch(b, &(struct save_point){.len = KL_BATCH__HEADER, .bytes = KL_BATCH__HEADER});
@@ -536,6 +571,22 @@ struct kl_slice kl_batch__rep(struct kl_batch *b) {
     return kl_slice(b->rep, b->len);
 }
 
+bool kl_batch_is_indirect(const struct kl_batch *b) { return b->is_indirect; }
+
+void kl_batch__serialize(const struct kl_batch *b, struct kl_buf *out) {
+    KL_ASSERT(!b->is_sorted);
+    const char *at = b->rep + KL_BATCH__HEADER;
+    for (size_t i = 0; b->is_indirect && i < b->n_ops; i++) {
+        if (b->ops[i].is_borrowed) {
+            const char *slot = value_slot(b, &b->ops[i]);
+            kl_buf_append(out, at, (size_t)(slot - at));
+            kl_buf_slice(out, kl_batch__value(b, &b->ops[i]));
+            at = slot + sizeof(char *);
+        }
+    }
+    kl_buf_append(out, at, (size_t)(b->rep + b->len - at));
+}
+
 /* ---- committing in parts ---- */
 bool kl_batch_is_plain(const struct kl_batch *b) { return b->bulk == NULL && !kl_batch__has_range(b); }
 
@@ -549,7 +600,7 @@ void kl_batch_append_from(struct kl_batch *to, const struct kl_batch *from, size
 }
 
 void kl_batch_remove_first(struct kl_batch *b, size_t n) {
-    KL_ASSERT(b->source == NULL && b->n_copies == 0 && !b->is_indirect && n <= b->n_ops);
+    KL_ASSERT(b->source == NULL && b->n_copies == 0 && !b->is_sorted && n <= b->n_ops);
     if (n == b->n_ops) {
         kl_batch_clear(b);
         return;
@@ -560,7 +611,10 @@ void kl_batch_remove_first(struct kl_batch *b, size_t n) {
     }
 
     const struct kl_batch__op *last = &b->ops[n - 1];
-    uint32_t end = (uint32_t)(value_slot(b, last) - b->rep) + last->value_len;
+    uint32_t end = (uint32_t)(value_slot(b, last) - b->rep) + (last->is_borrowed ? sizeof(char *) : last->value_len);
+    for (size_t i = 0; b->is_indirect && i < n; i++) {
+        b->bytes = b->ops[i].is_borrowed ? b->bytes + sizeof(char *) - b->ops[i].value_len : b->bytes;
+    }
     uint32_t shift = end - KL_BATCH__HEADER;
     b->range_op = kl_batch__has_range(b) ? b->range_op - n : 0;
     b->bulk_op = b->bulk != NULL ? b->bulk_op - n : 0;
@@ -647,7 +701,7 @@ static void sort_ops(struct kl_batch *b) {
 
 void kl_batch_sort(struct kl_batch *b) {
     KL_ASSERT(b->source == NULL && b->n_copies == 0 && b->bulk == NULL);
-    b->is_indirect = true;
+    b->is_indirect = b->is_sorted = true;
     b->n_saves = b->n_linked = b->n_runs = b->cap_order = b->n_scans = b->range_op = 0;
     free(b->order);
     b->order = NULL;

@@ -15,6 +15,8 @@
  *                     Replaying operations that were already ingested is harmless, because nothing was committed
  *                     after them.
  *
+ * A store without a write-ahead log ingests no files, but uses the same recovery (split_commit.h).
+ *
  * The amendments of ingest.h are the last batch of the operations file. Step 3 writes them after the table files.
  *
  * The files are in the "bulk" directory of the database:
@@ -28,6 +30,7 @@
 #include "kv/deleted.h"
 #include "kv/ingest.h"
 #include "kv/internal.h"
+#include "kv/split_commit.h"
 #include "os/os.h"
 
 #include <dirent.h>
@@ -391,15 +394,20 @@ void kl_batch_add_commit_size(const struct kl_batch *b, struct kl_commit_size *s
     }
 }
 
-/* Prepares a large commit from `keys`, or from the batch of `w` if `keys` is NULL. */
-static enum kl_rc new_bulk(struct kl_kv *s, struct bulk_writer *w, const struct kl_sorted_keys *keys,
-    struct kl_bulk **ret, struct kl_err *err) {
+static struct kl_bulk *allocate_bulk(struct kl_kv *s) {
     struct kl_bulk *b = kl_xcalloc(1, sizeof(*b));
     b->store = s;
     b->number = atomic_fetch_add(&s->last_bulk, 1) + 1;
     snprintf(b->name, sizeof(b->name), KL_KV__BULK "%llu", (unsigned long long)b->number);
     b->remainder = kl_batch_new(s);
     b->piece = kl_batch_new(s);
+    return b;
+}
+
+/* Prepares a large commit from `keys`, or from the batch of `w` if `keys` is NULL. */
+static enum kl_rc new_bulk(struct kl_kv *s, struct bulk_writer *w, const struct kl_sorted_keys *keys,
+    struct kl_bulk **ret, struct kl_err *err) {
+    struct kl_bulk *b = allocate_bulk(s);
     b->is_derived = keys != NULL;
     w->bulk = b;
 
@@ -600,6 +608,79 @@ enum kl_rc kl_kv__ingest_bulks(struct kl_kv *s, struct kl_batch *const *batches,
     return KL_OK;
 }
 
+/* ---- commits in pieces ---- */
+
+bool kl_kv__next_piece(struct kl_kv__splitter *from, struct kl_batch *piece) {
+    const size_t before = kl_batch_count(piece);
+    while (from->batch < from->n && kl_batch_bytes(piece) < PIECE_BYTES) {
+        if (from->op == kl_batch_count(from->batches[from->batch])) {
+            from->batch++;
+            from->op = 0;
+            continue;
+        }
+        struct kl_op op;
+        kl_batch_op(from->batches[from->batch], from->op++, &op);
+        if (op.kind == KL_OP_PUT) {
+            kl_batch_put(piece, op.cf, op.key, op.value);
+        } else if (op.kind == KL_OP_DELETE) {
+            kl_batch_del(piece, op.cf, op.key);
+        } else {
+            kl_batch_del_range(piece, op.cf, op.key, op.value);
+        }
+    }
+    return kl_batch_count(piece) > before;
+}
+
+static enum kl_rc write_all_pieces(struct kl_bulk *b, struct kl_kv__splitter from, struct kl_err *err) {
+    KL_TRY(create_ops_file(b, err));
+    while (kl_kv__next_piece(&from, pending_piece(b))) {
+        KL_TRY(kl_batch_bytes(b->piece) <= PIECE_MAX ? end_piece(b, err) : KL_E_TOO_LARGE);
+    }
+    KL_TRY(finish_ops_file(b, err));
+    return prepare_ingestion(b, err);
+}
+
+struct kl_bulk *kl_kv__split_begin(struct kl_kv *s, struct kl_batch *const *batches, size_t n) {
+    size_t bytes = 0;
+    for (size_t i = 0; s->no_log && i < n; i++) {
+        bytes += kl_batch_bytes(batches[i]);
+    }
+
+    /* The cluster has committed the write, so a lack of disk space must not reject it. */
+    if (bytes < KL_SPLIT_COMMIT_BYTES || kl_kv_check_commit(s, bytes, NULL) != KL_OK) {
+        return NULL;
+    }
+    struct kl_err ignored = {0};
+    struct kl_bulk *b = allocate_bulk(s);
+    if (write_all_pieces(b, (struct kl_kv__splitter){.batches = batches, .n = n}, &ignored) != KL_OK) {
+        kl_bulk_free(b);
+        return NULL;
+    }
+    return b;
+}
+
+enum kl_rc kl_kv__split_record(struct kl_bulk *b, bool is_present, struct kl_err *err) {
+    const enum kl_rc rc = kl_kv__write_default(b->store, kl_slice_str(b->name), is_present, err);
+    if (is_present && rc != KL_E_DISK_FULL) {
+        b->state = RECORDED;
+    } else if (rc == KL_OK) {
+        b->state = COMMITTED;
+    }
+    return rc;
+}
+
+void kl_kv__split_end(struct kl_bulk *b) {
+    struct kl_kv *s = b->store;
+    struct kl_err ignored = {0};
+    if (b->state == COMMITTED && kl_kv__flush_all(s, &ignored) != KL_OK) {
+        retain_file(s, b->number, 0); /* a scrub or the next startup deletes it after a flush */
+        b->state = RECORDED;
+    } else if (b->state == COMMITTED) {
+        b->state = WRITTEN;
+    }
+    kl_bulk_free(b);
+}
+
 /* ---- reading the operations file ---- */
 
 enum kl_rc kl_kv__pieces_open(struct kl_kv *s, struct kl_slice number, struct kl_kv__pieces *ret, struct kl_err *err) {
@@ -709,5 +790,11 @@ enum kl_rc kl_kv__recover_bulks(struct kl_kv *s, struct kl_err *err) {
     closedir(dir);
     /* assume that the write-ahead log has a reader until kl_kv_trim_log reports otherwise */
     s->log_has_reader = true;
+
+    /* Without a log, a file is needed only until the deletion of its record has been flushed. */
+    struct kl_err ignored = {0};
+    if (s->no_log && s->n_retained > 0 && kl_kv__flush_all(s, &ignored) == KL_OK) {
+        kl_kv__trim_bulks(s, UINT64_MAX, 0);
+    }
     return KL_OK;
 }

@@ -34,6 +34,14 @@ static enum kl_rc read_record(
     return error ? kl_kv__store_error(s, error, "cannot read the checkpoint", err) : KL_OK;
 }
 
+/* Creates the directory while no commit in pieces is in progress, and none has failed. */
+static enum kl_rc create_between_commits(struct kl_kv *s, const char *path, struct kl_err *err) {
+    KL_LOCK_SCOPE(&s->checkpoint_lock);
+    KL_TRY(kl_kv__check_not_failed(s, err));
+    char *error = kl_kv__create_checkpoint(s, path);
+    return error ? kl_kv__store_error(s, error, "cannot create a checkpoint", err) : KL_OK;
+}
+
 enum kl_rc kl_kv_checkpoint(
     struct kl_kv *s, const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
     KL_ASSERT_MAY_BLOCK();
@@ -41,15 +49,10 @@ enum kl_rc kl_kv_checkpoint(
     if (kl_kv__background_errors(s) > 0) {
         KL_TRY(kl_kv__flush_all(s, err)); /* RocksDB may not wait for the checkpoint's own flush; see flush.c */
     }
-    pthread_mutex_lock(&s->keys_lock);
-    char *error = kl_kv__create_checkpoint(s, path);
-    enum kl_rc rc =
-        error ? kl_kv__store_error(s, error, "cannot create a checkpoint", err) : kl_kv__link_keys(s, path, err);
-    if (rc == KL_OK) {
-        rc = read_record(s, path, key, out, err);
-    }
-    pthread_mutex_unlock(&s->keys_lock);
-    return rc;
+    KL_LOCK_SCOPE(&s->keys_lock);
+    KL_TRY(create_between_commits(s, path, err));
+    KL_TRY(kl_kv__link_keys(s, path, err));
+    return read_record(s, path, key, out, err);
 }
 
 /* Opens all column families of a checkpoint read-only, which verifies its MANIFEST and the sizes of its files, and then

@@ -4,6 +4,9 @@
 
 #include "kv/kv.h"
 
+/* From this size on, a store without a write-ahead log commits in pieces (split_commit.h), and makes no copies. */
+#define KL_SPLIT_COMMIT_BYTES ((size_t)16 << 20)
+
 struct kl_commit_size {
     size_t n_ops, bytes;
 };

@@ -89,7 +89,8 @@ struct kl_kv {
     size_t n_retained, cap_retained;
     /* Ordinary commits hold this lock in shared mode. A large commit, which ingests files, holds it exclusively. */
     pthread_rwlock_t commits;
-    atomic_uint manual_flushes; /* number of calls in progress that may flush; see kl_kv__begin_manual_flush */
+    pthread_mutex_t checkpoint_lock; /* keeps a checkpoint from containing part of a commit (split_commit.h) */
+    atomic_uint manual_flushes;      /* number of calls in progress that may flush; see kl_kv__begin_manual_flush */
     /* a counter that is odd while a large commit ingests its files; reads of the latest state then use the snapshot
      * `before` */
     _Atomic uint64_t epoch;

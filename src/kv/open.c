@@ -154,6 +154,7 @@ enum kl_rc kl_kv_open(const struct kl_kv_options *options, struct kl_kv **ret, s
     s->recent = kl_kv__recent_new();
     s->gaps = kl_gaps__new();
     pthread_mutex_init(&s->keys_lock, NULL);
+    pthread_mutex_init(&s->checkpoint_lock, NULL);
     pthread_mutex_init(&s->retained_lock, NULL);
     pthread_mutex_init(&s->watches_lock, NULL);
     pthread_mutex_init(&s->deleted_lock, NULL);
@@ -243,6 +244,7 @@ void kl_kv_close(struct kl_kv *s) {
     kl_gaps__free(s->gaps);
     kl_value_cache__free(s->values);
     pthread_mutex_destroy(&s->keys_lock);
+    pthread_mutex_destroy(&s->checkpoint_lock);
     pthread_mutex_destroy(&s->retained_lock);
     pthread_mutex_destroy(&s->watches_lock);
     pthread_mutex_destroy(&s->deleted_lock);

@@ -11,9 +11,11 @@
  *
  * The store of a cluster node has no log (`no_log`). commit/README.md explains the durability of a standalone server,
  * and raft/README.md that of a cluster. The functions can be called from any thread. */
+#include "kv/batch_memory.h"
 #include "kv/deleted.h"
 #include "kv/ingest.h"
 #include "kv/internal.h"
+#include "kv/split_commit.h"
 #include "kv/value_cache.h"
 #include "os/os.h"
 #include <stdlib.h>
@@ -71,7 +73,7 @@ static enum kl_rc merge(struct kl_batch *const *batches, size_t n, struct kl_buf
         if (__builtin_add_overflow(count, kl_batch_count(batches[i]), &count)) {
             return kl_fail(err, KL_E_TOO_LARGE, "a commit has too many operations");
         }
-        kl_buf_slice(out, kl_slice_from(kl_batch__rep(batches[i]), KL_BATCH__HEADER));
+        kl_batch__serialize(batches[i], out);
     }
     if (out->failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory for a commit");
@@ -227,7 +229,7 @@ static enum kl_rc commit(struct kl_kv *s, struct kl_batch *const *batches, size_
     }
     if (s->manual_flushes > 0) {
         KL_TRY(write_to_all_families(s, batches, n, options, err));
-    } else if (dirty == 1) {
+    } else if (dirty == 1 && !kl_batch_is_indirect(last)) {
         KL_TRY(kl_kv__write(s, kl_batch__rep(last), options, err));
     } else {
         KL_TRY(write_merged(s, batches, n, options, err));
@@ -273,6 +275,27 @@ static enum kl_rc commit_bulks(struct kl_kv *s, struct kl_batch *const *batches,
         kl_kv__publish_writes(s);
     }
     return rc;
+}
+
+static enum kl_rc write_pieces(struct kl_kv *s, struct kl_bulk *b, struct kl_kv__splitter from, struct kl_err *err) {
+    kl_auto_batch *piece = kl_batch_new(s);
+    for (; kl_kv__next_piece(&from, piece); kl_batch_clear(piece)) {
+        KL_TRY(kl_fault_check("bulk.piece", err));
+        KL_TRY(commit(s, &piece, 1, false, err));
+    }
+    return kl_kv__split_record(b, false, err);
+}
+
+/* Commits the batches in pieces (split_commit.h). After a failure that may have applied some of them, all of them stay
+ * hidden. The caller holds the commits lock exclusively. */
+static enum kl_rc commit_split(struct kl_kv *s, struct kl_bulk *b, struct kl_kv__splitter from, struct kl_err *err) {
+    KL_TRY(kl_kv__split_record(b, true, err));
+    kl_kv__hide_writes(s);
+    const enum kl_rc rc = write_pieces(s, b, from, err);
+    if (rc == KL_OK) {
+        kl_kv__publish_writes(s);
+    }
+    return rc == KL_E_DISK_FULL ? KL_E_IO : rc; /* part of the commit is already written, so it cannot be retried */
 }
 
 void kl_commit_watch_start(struct kl_kv *s, struct kl_commit_watch *w) {
@@ -326,6 +349,11 @@ enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t
         large |= kl_batch__bulk(batches[i]) != NULL;
     }
 
+    struct kl_bulk *split = kl_kv__split_begin(s, batches, n);
+    if (split != NULL) {
+        pthread_mutex_lock(&s->checkpoint_lock);
+    }
+
     /* The changed keys are recorded before they can become visible. Otherwise, a validation could skip a key that its
      * snapshot already shows as changed (recent.h). */
     struct kl_kv__commit recorded;
@@ -339,7 +367,7 @@ enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t
     kl_value_cache__apply(s->values, &values);
 
     /* Ordinary commits do not exclude each other. RocksDB orders them, and lets concurrent ones share a sync. */
-    if (large) {
+    if (large || split != NULL) {
         pthread_rwlock_wrlock(&s->commits);
     } else {
         pthread_rwlock_rdlock(&s->commits);
@@ -348,7 +376,9 @@ enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t
     /* A failure is checked and recorded under the lock, so that no commit follows part of a large one. Only
      * KL_E_DISK_FULL guarantees that nothing was written. */
     enum kl_rc rc = kl_kv__check_not_failed(s, err);
-    if (rc == KL_OK) {
+    if (rc == KL_OK && split != NULL) {
+        rc = commit_split(s, split, (struct kl_kv__splitter){.batches = batches, .n = n}, err);
+    } else if (rc == KL_OK) {
         rc = large ? commit_bulks(s, batches, n, err) : commit(s, batches, n, sync, err);
     }
     if (rc != KL_OK && rc != KL_E_DISK_FULL) {
@@ -363,6 +393,10 @@ enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t
     kl_kv__commit_end(s, &recorded, rc == KL_OK);
     if (rc == KL_OK) {
         notify_watches(s, batches, n);
+    }
+    if (split != NULL) {
+        pthread_mutex_unlock(&s->checkpoint_lock);
+        kl_kv__split_end(split);
     }
     return rc;
 }

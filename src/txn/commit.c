@@ -2,7 +2,7 @@
  *
  * The private operations are copied, because an encoded row holds the distance to the _seq of its previous version, so
  * its length changes when it gets its real _seq. Copying takes a fraction of the time that the store needs for the
- * commit.
+ * commit. From 1 MiB on, the rows are instead renumbered in place, and the writer's batch borrows them.
  *
  * For a large transaction, both would delay other writes too long. Its operations are instead written to files in
  * advance, in the query pool (kl_bulk_new), and the commit ingests those files unchanged. Their _seq values must be
@@ -10,6 +10,8 @@
  * future, and the commit advances the generator to them. If the generator has already passed them, the operations are
  * copied after all. At the commit, they are at most KL__ID_LEAD_MS ahead of the clock. */
 #include "catalog/account_table.h"
+#include "kv/batch_memory.h"
+#include "os/memory_pressure.h"
 #include "storage/history/history.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/quota/quota.h"
@@ -35,6 +37,8 @@
  * rest. */
 #define FEW_ROWS 256
 #define RECENT_MS 20
+#define TRIM_BYTES ((size_t)16 << 20) /* a larger transaction returns free memory to the system before its commit */
+#define SUMMARIZED_CHANGES 10000 /* from this number on, changes are reported individually only if that is needed */
 /* maximum number of validation rounds in the query pool, after which the writer validates the rest */
 #define VALIDATION_ROUNDS 5
 #define AHEAD_MS 2000 /* base time allowed for writing a large transaction's operations to files before its commit */
@@ -119,6 +123,7 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     KL_ASSERT_MAY_BLOCK();
     KL_ASSERT(ws->snap == NULL);
     kl__txn_drop_bulks(ws);
+    kl_arena_reset(&ws->writer.scratch); /* it may still hold the last statement's list of matching rows */
 
     /* History entries are operations of the private batches, so they must be added before those are sorted and written
      * to files. A workspace that is prepared again, after a costly validation, has them already. */
@@ -135,6 +140,10 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
         }
     }
 
+    /* The statements have freed small blocks, which the commit cannot reuse for its large ones. */
+    if (kl__workspace_bytes(ws) > TRIM_BYTES) {
+        kl_memory_trim();
+    }
     KL_TRY(kl__txn_charge_commit(ws, err));
     kl__txn_note_replaced(ws);
 
@@ -306,25 +315,29 @@ static enum kl_rc validate_on_writer(struct kl__workspace *ws, struct kl__writer
     return kl__workspace_has_ddl(ws) ? kl__txn_validate_migration(ws, err) : KL_OK;
 }
 
-/* Assigns the real _seq values, and appends the private operations to the pending batches. `uses_files` means that the
- * values in the files of a large transaction have been claimed. */
-static void append_operations(struct kl__workspace *ws, bool uses_files) {
+/* The renumbered rows of a transaction, which are those of the changes that the writer has taken from it. */
+struct taken_rows {
+    struct kl_final_rows rows;
+    const struct kl_change *changes;
+    uint32_t *numbers; /* for each provisional _seq, 1 + the index of its change, or 0 */
+};
+
+static struct kl_slice find_taken_row(const struct kl_final_rows *rows, int64_t seq) {
+    const struct taken_rows *t = KL_CONTAINER_OF(rows, const struct taken_rows, rows);
+    const uint32_t number = t->numbers[seq - KL_PROVISIONAL_SEQ];
+    return number > 0 ? t->changes[number - 1].new_row : KL_SLICE_NONE;
+}
+
+/* Appends the private operations to the pending batches, with the values of ws->seqs. `uses_files` means that those are
+ * the values in the files of a large transaction. The batches borrow `rows`, which may be NULL. */
+static void append_operations(struct kl__workspace *ws, bool uses_files, const struct kl_final_rows *rows) {
     const struct kl__writer *own = &ws->writer;
-
-    /* Either way, the values exceed all that the generator has issued so far. The validation of other transactions
-     * relies on that to find these rows. */
-    if (uses_files) {
-        ws->seqs = ws->ahead;
-    } else if (own->n_seqs > 0) {
-        ws->seqs = kl_snowflake_block(ws->engine->options.ids, own->n_seqs);
-    }
-
     for (size_t i = 0; i < own->n_own; i++) {
         struct kl__shard *s = kl__shard(ws->engine, own->own[i].id);
         if (uses_files && ws->bulks[i] != NULL) {
             kl_batch_append_bulk(s->batch, ws->bulks[i]);
         } else if (kl_batch_count(own->own[i].batch) > 0) {
-            kl_batch_append(s->batch, own->own[i].batch, &ws->seqs);
+            kl_batch_append_borrowing(s->batch, own->own[i].batch, &ws->seqs, rows);
             if (own->n_seqs > 0 && kl_batch_bytes(own->own[i].batch) > SORT_BYTES) {
                 kl_batch_clear(own->own[i].batch); /* frees its memory for the copies that the store makes */
             }
@@ -345,6 +358,33 @@ static void append_operations(struct kl__workspace *ws, bool uses_files) {
             kl__due_put_partition(ws->engine, &p->scope, p->table, removes_versions);
         }
     }
+    ws->change = own->journal != NULL ? kl__journal_put_records(&ws->writer, &ws->seqs) : 0;
+}
+
+/* Passes the changes to the writer, and then appends the operations without copying their rows. Like the changes, the
+ * pending batches may refer to the workspace, because it is freed only after their commit has ended. */
+static enum kl_rc lend_rows(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
+    struct kl__writer *own = &ws->writer;
+    const size_t first = w->n_changes;
+    kl_autofree uint32_t *numbers = kl_xcalloc(own->n_seqs, sizeof(*numbers));
+    for (size_t i = 0; i < own->n_changes; i++) {
+        if (own->changes[i].seq >= KL_PROVISIONAL_SEQ) {
+            numbers[own->changes[i].seq - KL_PROVISIONAL_SEQ] = (uint32_t)i + 1;
+        }
+    }
+    KL_TRY(kl__writer_take(w, own, &ws->seqs, err));
+
+    const struct taken_rows taken = {{find_taken_row}, w->changes + first, numbers};
+    append_operations(ws, false, &taken.rows);
+
+    /* Free the list before the store makes its copies. */
+    if (w->n_changes - first >= SUMMARIZED_CHANGES && !needs_row_changes(ws, w)) {
+        w->n_changes = first;
+        add_partition_changes(ws, w);
+        w->cap_changes = w->n_changes;
+        w->changes = kl_xrealloc(w->changes, w->cap_changes * sizeof(*w->changes));
+    }
+    return KL_OK;
 }
 
 /* Commits the notifications for the accounts that may read every private partition that the transaction has used. */
@@ -411,8 +451,18 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     if (ws->bulks != NULL && !uses_files) {
         KL_TRY(kl__txn_charge_commit_without_files(ws, err));
     }
-    append_operations(ws, uses_files);
-    ws->change = own->journal != NULL ? kl__journal_put_records(own, &ws->seqs) : 0;
+
+    /* Either way, the values exceed all that the generator has issued so far. The validation of other transactions
+     * relies on that to find these rows. */
+    if (uses_files) {
+        ws->seqs = ws->ahead;
+    } else if (own->n_seqs > 0) {
+        ws->seqs = kl_snowflake_block(ws->engine->options.ids, own->n_seqs);
+    }
+    if (!uses_files && kl__txn_lends_rows(ws)) {
+        return lend_rows(ws, w, err);
+    }
+    append_operations(ws, uses_files, NULL);
 
     /* Renumbering every change of a large transaction would delay other writes, so one change per partition is reported
      * if that is enough. */

@@ -15,9 +15,14 @@
 #define MESSAGE_BYTES 256     /* the key, header and column names of a topic's message */
 /* The number of copies that a commit holds at once: in the writer thread's batch, in RocksDB's write batch, and in a
  * memtable. The concatenation of several batches and the remainder of a large one are freed before the last of these.
- * A cluster adds the entry of its log. */
+ * If the writer's batch borrows the rows, it holds only the keys. */
 #define COMMIT_COPIES 3
+#define SPLIT_COPIES 2         /* of a commit in pieces: in the writer thread's batch, and in the entry of the log */
+#define SPLIT_OP_BYTES 32      /* in that batch */
+#define ENCRYPTED_LOG_COPIES 2 /* the Raft log's buffers for an encrypted entry */
+#define SEQ_HEAD_BYTES 16      /* the most by which a row shrinks when it gets its final _seq values */
 
+#define LENT_BYTES ((size_t)1 << 20)       /* a smaller commit is faster if it copies its rows */
 #define UNCHARGED_BYTES ((size_t)32 << 10) /* the size of the changes after which the charge is updated */
 #define PROBE_BYTES ((size_t)4 << 20)      /* the growth after which the memory of the whole process is checked */
 #define BATCH_BYTES_MAX ((size_t)3 << 30)  /* a batch has 32-bit offsets, and the commit adds to it */
@@ -149,6 +154,10 @@ enum kl_rc kl__txn_put_history(struct kl__workspace *ws, struct kl_err *err) {
     return rc;
 }
 
+bool kl__txn_lends_rows(const struct kl__workspace *ws) {
+    return ws->writer.n_changes > 0 && ws->writer.n_seqs > 0 && kl__workspace_bytes(ws) > LENT_BYTES;
+}
+
 /* Sets the size of the reservation for the commit. */
 static enum kl_rc reserve(struct kl__workspace *ws, size_t bytes, struct kl_err *err) {
     const struct kl_charge *changes = ws->writer.drain.charge;
@@ -165,20 +174,33 @@ static enum kl_rc reserve(struct kl__workspace *ws, size_t bytes, struct kl_err 
     return bytes >= PROBE_BYTES ? check_process(bytes, err) : KL_OK;
 }
 
+/* Returns the memory for the copies that a commit of these operations and messages holds at once. */
+static size_t copied_bytes(const struct kl__workspace *ws, struct kl_commit_size size, size_t message_bytes) {
+    const struct kl_engine *e = ws->engine;
+    const size_t bytes = size.bytes + message_bytes;
+
+    /* A cluster adds the entry of its log, but its store makes no copies of a large commit (kv/split_commit.h). */
+    if (e->cluster == NULL || size.bytes < KL_SPLIT_COMMIT_BYTES + ws->writer.n_changes * SEQ_HEAD_BYTES) {
+        return (COMMIT_COPIES + (e->cluster != NULL)) * bytes + size.n_ops * COMMITTED_OP_BYTES;
+    }
+    const size_t copies = SPLIT_COPIES + (e->options.user_keys != NULL ? ENCRYPTED_LOG_COPIES : 0);
+    return copies * bytes + size.n_ops * SPLIT_OP_BYTES;
+}
+
 /* Reserves the memory for committing these operations through the memtables, and for the messages of the changes. */
 static enum kl_rc reserve_commit(struct kl__workspace *ws, struct kl_commit_size size, struct kl_err *err) {
     const struct kl__writer *w = &ws->writer;
-    size_t message_bytes = kl_publisher_bytes(w->publisher);
+    const bool lends_rows = size.bytes == kl__workspace_bytes(ws) && kl__txn_lends_rows(ws);
+    size_t message_bytes = kl_publisher_bytes(w->publisher), lent_bytes = 0;
     for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
+        lent_bytes += lends_rows ? c->new_row.len : 0;
         if (kl_publisher_wants_change(w->publisher, c)) {
             message_bytes += MESSAGE_BYTES + c->new_row.len + c->old_row.len;
         }
     }
     KL_TRY(check_batch_size(kl__workspace_bytes(ws) + message_bytes, err));
-    size.bytes += message_bytes;
-    const size_t copies = COMMIT_COPIES + (ws->engine->cluster != NULL);
-    return reserve(
-        ws, copies * size.bytes + size.n_ops * COMMITTED_OP_BYTES + w->n_changing * sizeof(*w->changing), err);
+    const size_t bytes = copied_bytes(ws, size, message_bytes) - KL_MIN(lent_bytes, size.bytes);
+    return reserve(ws, bytes + w->n_changing * sizeof(*w->changing), err);
 }
 
 enum kl_rc kl__txn_charge_commit(struct kl__workspace *ws, struct kl_err *err) {

@@ -21,6 +21,8 @@ enum kl_rc kl__workspace_charge(struct kl__workspace *ws, struct kl_err *err);
 enum kl_rc kl__txn_charge_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err);
 /* Adds the history entries of the changes to the batches, and charges them to the write budget. */
 enum kl_rc kl__txn_put_history(struct kl__workspace *ws, struct kl_err *err);
+/* Returns true if the writer's batches borrow the rows in a commit that uses no files. */
+bool kl__txn_lends_rows(const struct kl__workspace *ws);
 /* Reserves the memory for the commit of the sorted batches, until the workspace is freed. */
 enum kl_rc kl__txn_charge_commit(struct kl__workspace *ws, struct kl_err *err);
 /* Does the same for a commit that cannot use the files that were prepared for it. */

@@ -18,6 +18,7 @@
 #include "cluster/replica/repair.h"
 #include "cluster/replica/replica.h"
 #include "cluster/replica/state.h"
+#include "commit/filter.h"
 #include "ddl/storage_probe.h"
 #include "ddl/upgrade.h"
 #include "modules/users/erasure/erasure.h"
@@ -34,6 +35,7 @@
 #define OLD_ROWS_NS (5 * INT64_C(1000000000))
 /* Once the changes of an entry hold this many bytes, its further deletions are reported without their old rows. */
 #define DELETED_ROWS_BYTES ((size_t)32 << 20)
+#define BORROWED_ENTRY_BYTES ((size_t)1 << 20) /* the batch of a larger entry borrows its values */
 
 struct follow {
     struct kl__writer *writer;
@@ -41,6 +43,7 @@ struct follow {
     struct kl_entry entry;    /* the entry that is being read */
     const struct kl_cat *cat; /* the catalog including this entry's changes; used when the entry's rows are read */
     struct kl_batch *batch;
+    bool borrows_values;
     int64_t last_seq;
     unsigned format;       /* the cluster's new data format, or 0 if the entry does not change it */
     bool drafting;         /* true while this entry's catalog changes are in a draft that is not published yet */
@@ -187,7 +190,7 @@ static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_e
     }
 
     /* Every operation is stored as it is. The rest of this function adds nothing to the batch. */
-    KL_TRY(kl_entry_apply(&f->entry, op, f->batch, err));
+    KL_TRY((f->borrows_values ? kl_entry_apply_borrowed : kl_entry_apply)(&f->entry, op, f->batch, err));
     kl__repair_collect(&f->files, &f->entry, op);
 
     switch (op->cf) {
@@ -274,7 +277,7 @@ static bool has_listener(const struct follow *f, const struct kl_change *c) {
  * it. Ignores all other operations. */
 static enum kl_rc record_row(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     const struct kl_entry *e = &f->entry;
-    struct kl_change c = {.shard = e->shard, .user = e->scope.user, .new_row = op->value};
+    struct kl_change c = {.shard = e->shard, .user = e->scope.user};
     struct kl_row_head head;
     if (op->cf != KL_CF_ROW || op->kind != KL_OP_PUT || is_copy(f)) {
         return KL_OK;
@@ -297,7 +300,7 @@ static enum kl_rc record_row(struct follow *f, const struct kl_op *op, struct kl
         c.op = head.prev_seq != 0 ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
     }
 
-    /* kl__writer_change copies the rows, so the scratch memory of the old row can be reused for the next one. */
+    /* kl__writer_change copies the old row, so its scratch memory can be reused for the next one. */
     struct kl_arena_mark mark = kl_arena_mark(&f->writer->scratch);
     if (has_listener(f, &c)) {
         c.old_row = c.prev_seq != 0 ? find_old_row(f, &c) : KL_SLICE_NONE;
@@ -305,7 +308,11 @@ static enum kl_rc record_row(struct follow *f, const struct kl_op *op, struct kl
     }
     enum kl_rc rc = kl__writer_change(f->writer, &c, err);
     kl_arena_rewind(&f->writer->scratch, mark);
-    return rc;
+    KL_TRY(rc);
+
+    /* The new row needs no copy, because kl__follow reports the changes before it returns. */
+    f->writer->changes[f->writer->n_changes - 1].new_row = op->value;
+    return KL_OK;
 }
 
 /* ---- applying an entry ---- */
@@ -436,6 +443,7 @@ static enum kl_rc apply_entry(
     struct follow *f, struct kl_slice bytes, const struct kl_position *at, struct kl_err *err) {
     struct kl__writer *w = f->writer;
     struct kl__partition_cache *cache = f->engine->cache.partitions;
+    f->borrows_values = bytes.len > BORROWED_ENTRY_BYTES;
     KL_TRY(read_entry(f, bytes, apply_op, err));
     KL_TRY(read_rows(f, bytes, err));
 

@@ -1,8 +1,10 @@
 // Tests that no large write ends a server with little memory. It succeeds, or fails with a hint and changes nothing.
 // Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
+import { assertSameData, findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { type Failure, filled, numbers, start, USERS, type Write, writes } from '../lib/large_writes.js';
+import { eventually } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 
@@ -62,7 +64,87 @@ test('a large transaction commits with a savepoint that it has not released', as
   assert.equal(await root.value('SELECT count(*)::INT FROM t WHERE room = id % 100 + 200'), 6000);
 });
 
+test('an INSERT that frees its input keeps the values for RETURNING, triggers and errors', async () => {
+  await using server = await Server.start();
+  const root = server.root();
+  await root.all(`CREATE TABLE t (id INT PRIMARY KEY, body TEXT); CREATE TABLE seen (id INT PRIMARY KEY, body TEXT);
+    CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$
+      BEGIN INSERT INTO seen VALUES (NEW.id, NEW.body); RETURN NULL; END $$;
+    CREATE TRIGGER note AFTER INSERT ON t FOR EACH ROW WHEN (NEW.id % 100 = 1) EXECUTE FUNCTION note()`);
+  const insert = (id: string) => `INSERT INTO t SELECT ${id}, repeat(md5(g::TEXT), 20) FROM generate_series(1, 7000) g`;
+  await root.fail(insert('g % 6999'), undefined, /duplicate key/);
+  const returned = await root.rows(`${insert('g')} RETURNING body`);
+  assert.deepEqual(returned, await root.rows('SELECT body FROM t ORDER BY id'));
+  assert.equal(await root.value('SELECT count(*)::INT FROM seen WHERE body = repeat(md5(id::TEXT), 20)'), 70);
+});
+
+for (const size of [1, 3]) {
+  test(
+    `a commit that borrows its rows stores their final versions on ${size} node(s)`,
+    size > 1 ? { list: 'test-long' } : {},
+    async (t) => {
+      const nodes = size > 1 ? await startCluster() : [await Server.start()];
+      t.after(() => Promise.all(nodes.map((node) => node.stop())));
+      const server = size > 1 ? await findLeader(nodes) : nodes[0];
+      const root = server.root();
+      await root.all(`CREATE TABLE t (id INT PRIMARY KEY, n INT, body TEXT) WITH (HISTORY = '1 day');
+      CREATE USER TABLE own (id INT PRIMARY KEY)`);
+      const insert = (from: number, to: number) =>
+        `INSERT INTO t SELECT g, 0, repeat(md5(g::TEXT), 10) FROM generate_series(${from}, ${to}) g`;
+      await root.ok(insert(1, 500));
+
+      // The header of a row grows in the commit if it replaces one from much earlier in the transaction.
+      let isRunning = true;
+      await Promise.all([
+        root
+          .all(`BEGIN; ${insert(501, 4700)}; INSERT INTO own VALUES (0); SAVEPOINT s; DELETE FROM t WHERE id < 9;
+          ROLLBACK TO s; UPDATE t SET n = 1 WHERE id % 20 = 0; DELETE FROM t WHERE id % 100 = 1; COMMIT`)
+          .finally(() => (isRunning = false)),
+        (async () => {
+          for (let id = 1; isRunning; id++) await root.ok('INSERT INTO own VALUES ($1)', [id]);
+        })(),
+      ]);
+      if (size > 1) {
+        await assertSameData(nodes);
+      } else {
+        await server.kill();
+        await server.start();
+      }
+      for (const node of nodes) {
+        const counts = `SELECT count(*)::INT, sum(n)::INT,
+        count(*) FILTER (WHERE body = repeat(md5(id::TEXT), 10))::INT FROM t`;
+        assert.deepEqual(await node.root().rows(counts), [[4653, 235, 4653]]);
+      }
+      await root.ok('UPDATE t SET n = 2 WHERE id IN (20, 520, 4700)');
+    },
+  );
+}
+
 const long = { list: 'test-long', skip: isSanitized } as const;
+
+test('the nodes of a cluster complete a commit in pieces after a crash', { list: 'test-long' }, async () => {
+  await using nodes = await startCluster({
+    config: { 'storage.write_buffer_bytes': 4 << 20 },
+    env: { KALAMDB_FAULT: 'bulk.piece:15!' },
+    each: (id) => (id === 3 ? { env: {} } : {}),
+  });
+  await makeLeader(nodes[0]);
+  await nodes[0].root().ok('CREATE TABLE t (id INT PRIMARY KEY, body TEXT)');
+  await assert.rejects(
+    nodes[0].root().sql('INSERT INTO t SELECT g, repeat(md5(g::TEXT), 50) FROM generate_series(1, 12000) g'),
+  );
+  for (const node of nodes.slice(0, 2)) {
+    await node.kill();
+    node.arm('');
+    await node.start();
+  }
+  await eventually(async () => assert.equal(await nodes[2].root().value('SELECT count(*)::INT FROM t'), 12_000));
+  await assertSameData(nodes);
+  await (await findLeader(nodes)).root().ok('UPDATE t SET body = upper(body) WHERE TRUE');
+  await nodes[2].kill();
+  await nodes[2].start();
+  await assertSameData(nodes);
+});
 
 test('the budget of a server of 512 MB holds an UPDATE of 80,000 rows', long, async () => {
   await using server = await start(512);

@@ -570,6 +570,31 @@ static void test_commit_in_parts(void **state) {
     assert_int_equal(kl_batch_get(all, KL_CF_META, KL_S("part b"), &value, &err), KL_E_NOT_FOUND);
 }
 
+/* Checks that a batch with borrowed values is committed like one that stores them, also without its first part. */
+static void test_commit_of_borrowed_values(void **state) {
+    static const char long_value[300] = "long";
+    const struct kl_slice values[] = {kl_slice(long_value, sizeof(long_value)), KL_S(""), KL_S("abc")};
+    kl_auto_batch *borrowing = kl_batch_new(store);
+    kl_auto_batch *storing = kl_batch_new(store);
+    for (unsigned i = 0; i < 12; i++) {
+        kl_batch_put(storing, KL_CF_META, key_of(i), values[i % 3]);
+        (i % 4 == 0 ? kl_batch_put_seq : kl_batch_put_borrowed)(borrowing, KL_CF_META, key_of(i), values[i % 3], 0);
+    }
+    for (size_t n = 0; n < 4; n++) {
+        kl_auto_buf serialized = {0};
+        kl_batch_remove_first(storing, n);
+        kl_batch_remove_first(borrowing, n);
+        kl_batch__serialize(borrowing, &serialized);
+        assert_int_equal(kl_batch_bytes(borrowing), kl_batch_bytes(storing));
+        assert_true(kl_slice_eq(kl_buf_view(&serialized), kl_slice_from(kl_batch__rep(storing), KL_BATCH__HEADER)));
+    }
+
+    kl_auto_pinned stored = {0};
+    assert_int_equal(kl_kv_commit(store, &borrowing, 1, false, NULL), KL_OK);
+    assert_int_equal(kl_kv_get(store, NULL, KL_CF_META, key_of(9), &stored, NULL), KL_OK);
+    assert_true(kl_slice_eq(stored.value, values[0]));
+}
+
 /* Checks that borrowed values act like stored ones through a rollback, a sort and an append, but use no memory. */
 static void test_borrowed_values(void **state) {
     static char values[KEYS][20000];
@@ -628,6 +653,7 @@ int main(void) {
         cmocka_unit_test(test_runs_change_during_a_walk),
         cmocka_unit_test(test_commit_in_parts),
         cmocka_unit_test(test_borrowed_values),
+        cmocka_unit_test(test_commit_of_borrowed_values),
     };
     int failures = cmocka_run_group_tests(tests, NULL, NULL);
     kl_batch_free(batch);

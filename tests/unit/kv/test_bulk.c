@@ -2,6 +2,7 @@
  * commit, and must be atomic both for concurrent readers and across a crash at any point. */
 /* Options: { list: 'test-long' } */
 #include "../wait.h"
+#include "kv/batch_memory.h"
 #include "store_test.h"
 #include <dirent.h>
 #include <errno.h>
@@ -14,6 +15,7 @@
 
 static const char *store_dir;
 static const char *self;
+static bool is_split; /* the store has no write-ahead log, so large commits are written in pieces */
 
 static struct kl_scope scope_of(const char *user) {
     return (struct kl_scope){.shard = 3, .kind = KL_SCOPE_USER, .user = kl_slice_str(user)};
@@ -172,9 +174,39 @@ static struct kl_slice key_of(enum kl_cf cf, unsigned i, struct kl_key *key) {
     return kl_key_view(key);
 }
 
+static struct kl_kv_options options_for(const char *path) {
+    return (struct kl_kv_options){.path = path, .no_log = is_split, .write_buffer_bytes = is_split ? 4 << 20 : 0};
+}
+
+static struct kl_kv *open_for_versions(void) {
+    const struct kl_kv_options options = options_for(store_dir);
+    struct kl_kv *s;
+    assert_ok(kl_kv_open(&options, &s, NULL));
+    return s;
+}
+
+/* Works like commit_version for a store without a log. The values are long enough for a commit in pieces. */
+static enum kl_rc commit_split_version(struct kl_kv *s, uint32_t version, struct kl_err *err) {
+    char bytes[1000] = {0};
+    const struct kl_slice value = kl_slice(memcpy(bytes, &version, sizeof(version)), sizeof(bytes));
+    kl_auto_batch *first = kl_batch_new(s);
+    kl_auto_batch *second = kl_batch_new(s);
+    struct kl_key key, end;
+    kl_batch_put(first, KL_CF_META, KL_S("version"), value);
+    kl_batch_del_range(first, KL_CF_PK, key_of(KL_CF_PK, 0, &key), key_of(KL_CF_PK, KEYS, &end));
+    for (unsigned i = 0; i < KEYS; i++) {
+        kl_batch_put(first, KL_CF_PK, key_of(KL_CF_PK, i, &key), value);
+        kl_batch_put_borrowed(second, KL_CF_ROW, key_of(KL_CF_ROW, i, &key), value, 0);
+    }
+    return kl_kv_commit(s, (struct kl_batch *[]){first, second}, 2, false, err);
+}
+
 /* Sets all test keys and the metadata key to `version` in one bulk commit. */
 static enum kl_rc commit_version(struct kl_kv *s, uint32_t version, struct kl_err *err) {
     static const struct kl_snowflake_block none;
+    if (is_split) {
+        return commit_split_version(s, version, err);
+    }
     struct kl_batch *from = kl_batch_new(s), *to = kl_batch_new(s);
     struct kl_slice value = kl_slice((char *)&version, sizeof(version));
     struct kl_bulk *bulk = NULL;
@@ -270,7 +302,7 @@ static void *concurrent_writer(void *arg) {
 
 /* Checks that concurrent readers never see part of a bulk commit or a decreasing version. */
 static void test_readers_see_all_or_nothing(void **state) {
-    struct reading r = {.store = open_store(store_dir)};
+    struct reading r = {.store = is_split ? open_for_versions() : open_store(store_dir)};
     struct kl_err err = {0};
     pthread_t threads[3];
     pthread_create(&threads[0], NULL, concurrent_reader, &r);
@@ -296,12 +328,13 @@ static void test_readers_see_all_or_nothing(void **state) {
 
 /* ---- crashes ---- */
 
-/* Runs the child process, whose arguments are "child DIRECTORY FIRST FAULT". Commits one version after another and
+/* Runs the child process, whose arguments are "child|split DIR FIRST FAULT". Commits one version after another and
  * writes each acknowledged version number to standard output. */
 static int child_main(const char *path, uint32_t version, const char *fault) {
     struct kl_kv *s;
     kl_fault_set(*fault ? fault : NULL);
-    if (kl_kv_open(&(struct kl_kv_options){.path = path}, &s, NULL) != KL_OK) {
+    const struct kl_kv_options options = options_for(path);
+    if (kl_kv_open(&options, &s, NULL) != KL_OK) {
         return 2;
     }
     for (;; version++) {
@@ -328,7 +361,7 @@ static uint32_t run_and_kill(uint32_t first, const char *fault, uint32_t after) 
         dup2(fds[1], STDOUT_FILENO);
         close(fds[0]);
         close(fds[1]);
-        execl("/proc/self/exe", self, "child", store_dir, first_text, fault, (char *)NULL);
+        execl("/proc/self/exe", self, is_split ? "split" : "child", store_dir, first_text, fault, (char *)NULL);
         _exit(127);
     }
     close(fds[1]);
@@ -350,7 +383,7 @@ static uint32_t run_and_kill(uint32_t first, const char *fault, uint32_t after) 
 }
 
 static uint32_t expect_complete_version(uint32_t acknowledged) {
-    struct kl_kv *s = open_store(store_dir);
+    struct kl_kv *s = is_split ? open_for_versions() : open_store(store_dir);
     uint32_t version = get_version(s, NULL, KL_CF_META, KL_S("version"));
     assert_true(version == acknowledged || version == acknowledged + 1);
     assert_int_equal(scan_version(s, NULL, KL_CF_PK), version);
@@ -376,6 +409,89 @@ static void test_killed(void **state) {
         assert_int_equal(expect_complete_version(last), version + 1);
         version++;
     }
+}
+
+/* ---- commits in pieces ---- */
+
+static bool has_staging_files(void) {
+    kl_autofree char *path = kl_xprintf("%s/bulk", store_dir);
+    DIR *dir = opendir(path);
+    bool found = false;
+    for (const struct dirent *en; (en = readdir(dir)) != NULL;) {
+        found |= en->d_name[0] != '.';
+    }
+    closedir(dir);
+    return found;
+}
+
+static void test_readers_see_no_pieces(void **state) {
+    is_split = true;
+    test_readers_see_all_or_nothing(state);
+    assert_false(has_staging_files());
+}
+
+/* The memtables cannot hold 20 pieces, so a crash there leaves a part of the commit in the table files. */
+static void test_killed_between_pieces(void **state) {
+    is_split = true;
+    uint32_t version = expect_complete_version(run_and_kill(1, "", 1));
+    version = expect_complete_version(run_and_kill(version + 1, "bulk.piece:2!", UINT32_MAX));
+    for (int crashes_again = 0; crashes_again < 2; crashes_again++) {
+        assert_int_equal(run_and_kill(version + 1, "bulk.piece:20!", UINT32_MAX), version);
+        if (crashes_again) {
+            run_and_kill(version + 2, "bulk.again:15!", UINT32_MAX);
+        }
+        assert_int_equal(expect_complete_version(version), version + 1);
+        assert_false(has_staging_files());
+        version++;
+    }
+}
+
+/* Checks that a failure before the record is harmless, and that a later one hides the pieces until a restart. */
+static void test_failures_of_pieces(void **state) {
+    struct kl_err err = {0};
+    is_split = true;
+    struct kl_kv *s = open_for_versions();
+    kl_fault_set("bulk.write:3"); /* without its file, the commit is one write */
+    assert_ok(commit_version(s, 1, &err));
+    assert_false(has_staging_files());
+
+    kl_fault_set("bulk.piece:20");
+    assert_int_not_equal(commit_version(s, 2, &err), KL_OK);
+    kl_fault_set(NULL);
+    assert_true(kl_kv_failed(s));
+    assert_int_equal(scan_version(s, NULL, KL_CF_PK), 1);
+    kl_kv_close(s);
+    assert_int_equal(expect_complete_version(1), 2);
+}
+
+static void *commit_versions(void *arg) {
+    struct reading *r = arg;
+    while (!r->stop) {
+        KL_MUST(commit_version(r->store, r->seen + 1, NULL) == KL_OK);
+        r->seen++;
+    }
+    return NULL;
+}
+
+/* Checks that each checkpoint contains one complete version while another thread commits. */
+static void test_checkpoints_have_no_pieces(void **state) {
+    is_split = true;
+    struct reading r = {.store = open_for_versions(), .seen = 1};
+    kl_autofree char *path = kl_xprintf("%s-checkpoint", store_dir);
+    pthread_t thread;
+    assert_ok(commit_version(r.store, 1, NULL));
+    pthread_create(&thread, NULL, commit_versions, &r);
+    while (r.seen < 5) {
+        kl_auto_buf value = {0};
+        assert_ok(kl_kv_checkpoint(r.store, path, KL_S("version"), &value, NULL));
+        struct kl_kv *copy = open_store(path);
+        assert_int_equal(scan_version(copy, NULL, KL_CF_ROW), get_version(copy, NULL, KL_CF_META, KL_S("version")));
+        kl_kv_close(copy);
+        kl_dir_discard(path);
+    }
+    r.stop = true;
+    pthread_join(thread, NULL);
+    kl_kv_close(r.store);
 }
 
 /* Corrupts the table files of the "default" column family, which holds the commit records, or repairs them again. */
@@ -570,12 +686,14 @@ static void test_flush_waits_after_a_failed_flush(void **state) {
 }
 
 static int clean_up(void **state) {
+    is_split = false;
     kl_dir_discard(store_dir);
     return 0;
 }
 
 int main(int argc, char **argv) {
-    if (argc == 5 && strcmp(argv[1], "child") == 0) {
+    if (argc == 5) {
+        is_split = strcmp(argv[1], "split") == 0;
         return child_main(argv[2], (uint32_t)strtoul(argv[3], NULL, 10), argv[4]);
     }
     seed_from_env();
@@ -585,6 +703,10 @@ int main(int argc, char **argv) {
         cmocka_unit_test_teardown(test_bulk_commit_matches_ordinary_commit, clean_up),
         cmocka_unit_test_teardown(test_readers_see_all_or_nothing, clean_up),
         cmocka_unit_test_teardown(test_killed, clean_up),
+        cmocka_unit_test_teardown(test_readers_see_no_pieces, clean_up),
+        cmocka_unit_test_teardown(test_killed_between_pieces, clean_up),
+        cmocka_unit_test_teardown(test_failures_of_pieces, clean_up),
+        cmocka_unit_test_teardown(test_checkpoints_have_no_pieces, clean_up),
         cmocka_unit_test_teardown(test_unreadable_commit_record, clean_up),
         cmocka_unit_test_teardown(test_bulk_numbers_are_not_reused, clean_up),
         cmocka_unit_test_teardown(test_few_wide_values_are_large, clean_up),
