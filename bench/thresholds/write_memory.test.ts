@@ -9,6 +9,7 @@ import { isSanitized, type Server } from '../../tests/it/lib/server.js';
 import { test } from '../../tests/it/lib/test.js';
 
 const BUFFERS_MB = 8; // the block cache of a server of 512 MB, and the buffers of the files that a commit writes
+const HISTORY_EXCESS_BYTES = 60; // the entries hold the old rows until the commit, which docs/operating/sizing.md shows
 const WRITE_BUFFER_MB = 4; // a cluster's commits pass through the memtables, which have their own limit
 
 async function wideWithHistory(target: Target): Promise<void> {
@@ -45,7 +46,7 @@ for (const [name, create, rows, rowBytes] of [
   ['UPDATE', wideWithHistory, 32, 1e6],
   ['DELETE', wideWithHistory, 32, 1e6],
 ] as const) {
-  const most = 3 * rowBytes + 200;
+  const most = 3 * rowBytes + 200 + (name === 'HISTORY' ? HISTORY_EXCESS_BYTES : 0);
   test(`${name} needs at most ${most} bytes for a row of ${rowBytes}`, { skip: isSanitized }, async (t) => {
     const server = await start(512); // a new server has no freed memory that the write could reuse
     t.after(() => server.stop());

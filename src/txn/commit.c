@@ -119,6 +119,13 @@ static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_
     return KL_OK;
 }
 
+/* Returns the small blocks that a large transaction has freed to the system, because its commit needs large ones. */
+static void trim_heap(const struct kl__workspace *ws) {
+    if (kl__workspace_bytes(ws) > TRIM_BYTES) {
+        kl_memory_trim();
+    }
+}
+
 enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     KL_ASSERT_MAY_BLOCK();
     KL_ASSERT(ws->snap == NULL);
@@ -128,6 +135,7 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     /* History entries are operations of the private batches, so they must be added before those are sorted and written
      * to files. A workspace that is prepared again, after a costly validation, has them already. */
     if (ws->writer.journal != NULL && !ws->prepared) {
+        trim_heap(ws);
         KL_TRY(kl__txn_put_history(ws, err));
     }
     KL_TRY(kl__workspace_charge(ws, err));
@@ -140,10 +148,7 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
         }
     }
 
-    /* The statements have freed small blocks, which the commit cannot reuse for its large ones. */
-    if (kl__workspace_bytes(ws) > TRIM_BYTES) {
-        kl_memory_trim();
-    }
+    trim_heap(ws);
     KL_TRY(kl__txn_charge_commit(ws, err));
     kl__txn_note_replaced(ws);
 
@@ -361,6 +366,24 @@ static void append_operations(struct kl__workspace *ws, bool uses_files, const s
     ws->change = own->journal != NULL ? kl__journal_put_records(&ws->writer, &ws->seqs) : 0;
 }
 
+/* Frees the arrays that only locking and validation need, after the writer has taken the changes. */
+static void free_validation_state(struct kl__workspace *ws) {
+    struct kl__writer *own = &ws->writer;
+    free(ws->replaced.slots);
+    free(ws->replaced.entries);
+    ws->replaced = (struct kl__seq_set){0};
+    free(own->commit_locks);
+    own->commit_locks = NULL;
+    own->n_commit_locks = own->cap_commit_locks = ws->n_noted = 0;
+
+    /* kl__txn_drop_bulks needs the keys if files were written for the commit. */
+    if (ws->bulks == NULL) {
+        free(own->changing);
+        own->changing = NULL;
+        own->n_changing = own->cap_changing = 0;
+    }
+}
+
 /* Passes the changes to the writer, and then appends the operations without copying their rows. Like the changes, the
  * pending batches may refer to the workspace, because it is freed only after their commit has ended. */
 static enum kl_rc lend_rows(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
@@ -373,6 +396,7 @@ static enum kl_rc lend_rows(struct kl__workspace *ws, struct kl__writer *w, stru
         }
     }
     KL_TRY(kl__writer_take(w, own, &ws->seqs, err));
+    free_validation_state(ws);
 
     const struct taken_rows taken = {{find_taken_row}, w->changes + first, numbers};
     append_operations(ws, false, &taken.rows);
