@@ -673,12 +673,24 @@ void kl_kv__split_end(struct kl_bulk *b) {
     struct kl_kv *s = b->store;
     struct kl_err ignored = {0};
     if (b->state == COMMITTED && kl_kv__flush_all(s, &ignored) != KL_OK) {
-        retain_file(s, b->number, 0); /* a scrub or the next startup deletes it after a flush */
+        retain_file(s, b->number, kl_kv_last_position(s)); /* a scrub or the next startup deletes it */
         b->state = RECORDED;
     } else if (b->state == COMMITTED) {
         b->state = WRITTEN;
     }
     kl_bulk_free(b);
+}
+
+enum kl_rc kl_kv__split_trim(struct kl_kv *s, struct kl_err *err) {
+    const uint64_t position = kl_kv_last_position(s);
+    pthread_mutex_lock(&s->retained_lock);
+    const bool has_files = s->n_retained > 0;
+    pthread_mutex_unlock(&s->retained_lock);
+    if (has_files) {
+        KL_TRY(kl_kv__flush_all(s, err));
+        kl_kv__trim_bulks(s, position + 1, UINT64_MAX);
+    }
+    return KL_OK;
 }
 
 /* ---- reading the operations file ---- */
@@ -790,11 +802,8 @@ enum kl_rc kl_kv__recover_bulks(struct kl_kv *s, struct kl_err *err) {
     closedir(dir);
     /* assume that the write-ahead log has a reader until kl_kv_trim_log reports otherwise */
     s->log_has_reader = true;
-
-    /* Without a log, a file is needed only until the deletion of its record has been flushed. */
-    struct kl_err ignored = {0};
-    if (s->no_log && s->n_retained > 0 && kl_kv__flush_all(s, &ignored) == KL_OK) {
-        kl_kv__trim_bulks(s, UINT64_MAX, 0);
+    if (s->no_log) {
+        (void)kl_kv__split_trim(s, &(struct kl_err){0}); /* the next scrub tries again */
     }
     return KL_OK;
 }

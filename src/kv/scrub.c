@@ -352,7 +352,7 @@ static enum kl_rc compact_family(struct scrubbing *x, enum kl_cf cf, struct kl_e
     }
 
     KL_TRY(compact_ranges(s, cf, ranges, x->is_once, x->stop, err));
-    for (size_t i = 0; sparse.is_tuned && !is_entire && i < ranges->n; i++) {
+    for (size_t i = 0; !is_entire && i < ranges->n; i++) {
         KL_TRY(pause_ms(0, x->stop, err));
         kl_kv__sparse_sink_range(&sparse, ranges->all[i].from, kl_key_view(&ranges->all[i].to));
     }

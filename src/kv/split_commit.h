@@ -31,5 +31,7 @@ struct kl_bulk *kl_kv__split_begin(struct kl_kv *s, struct kl_batch *const *batc
 enum kl_rc kl_kv__split_record(struct kl_bulk *b, bool is_present, struct kl_err *err);
 /* Performs step 4 unless recovery needs the file, and frees `b`. The caller must not hold the commits lock. */
 void kl_kv__split_end(struct kl_bulk *b);
+/* Completes step 4 for the files that have remained. A file is needed until the deletion of its record is flushed. */
+enum kl_rc kl_kv__split_trim(struct kl_kv *s, struct kl_err *err);
 
 #endif

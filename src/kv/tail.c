@@ -9,6 +9,7 @@
  * table files of a large commit consumes positions that belong to no commit. */
 #include "kv/internal.h"
 #include "kv/scrub.h"
+#include "kv/split_commit.h"
 #include "os/os.h"
 
 #include <dirent.h>
@@ -337,6 +338,9 @@ void kl_kv_set_log_drain(struct kl_kv *s, void (*drain)(void *ctx, const _Atomic
 }
 
 enum kl_rc kl_kv__scrub_log(struct kl_kv *s, const _Atomic bool *stop, struct kl_err *err) {
+    if (s->no_log) {
+        KL_TRY(kl_kv__split_trim(s, err));
+    }
     if (!s->drain || s->no_log) {
         kl_kv_trim_log(s, UINT64_MAX);
         return KL_OK;
@@ -369,7 +373,9 @@ void kl_kv_trim_log(struct kl_kv *s, uint64_t before) {
     /* If disk space is low, retain no log files: writes take priority over log readers. */
     uint64_t bytes = 0, most = atomic_load_explicit(&s->is_low, memory_order_relaxed) ? 0 : RETAINED_BYTES_MAX;
     s->log_has_reader = before != UINT64_MAX;
-    kl_kv__trim_bulks(s, before, most);
+    if (!s->no_log) {
+        kl_kv__trim_bulks(s, before, most);
+    }
     DIR *dir = opendir(path);
     struct log_files f = {0};
     if (!dir) {
