@@ -72,7 +72,7 @@ test('each column gets its own time unit, and invalid characters are replaced on
   const { check, dialog, submit } = await choose('i.units', 'units.jsonl', row);
   await dialog.getByRole('alert').getByText('--time-unit').waitFor();
   await dialog.getByLabel('--time-unit').fill('sent=s\nseen=ms');
-  await dialog.getByLabel('--replace-invalid').check();
+  await dialog.getByRole('switch', { name: '--replace-invalid' }).click();
   await dialog.getByRole('cell', { name: 'a\uFFFDb' }).waitFor();
   await submit.click();
   await dialog.getByText('1 row imported').waitFor();
@@ -108,10 +108,7 @@ test('reserved words are valid names, and the dialog fits a phone', async () => 
   await dialog.getByText('CREATE TABLE i.order').waitFor();
   await dialog.getByLabel('Table', { exact: true }).fill('group.order');
   await dialog.getByText('CREATE TABLE "group".order').waitFor();
-  assert.deepEqual((await dialog.getByLabel('--time-unit').locator('option').allTextContents()).slice(-2), [
-    'days: days since 1970',
-    'excel: spreadsheet days',
-  ]);
+  assert.match((await dialog.getByText('One COLUMN=UNIT').textContent())!, /days since 1970.*spreadsheet days/);
 
   await page.setViewportSize({ width: 390, height: 800 });
   const overflowing = await dialog
@@ -136,7 +133,7 @@ test('JSON goes to the partition of the displayed user', { list: 'test-long' }, 
   await dialog.getByLabel('--array').fill('messages');
   await dialog.getByLabel('--rename').fill('ts=at\n');
   await dialog.getByLabel('--skip-column').fill('extra');
-  await dialog.getByLabel('--time-unit').selectOption('s');
+  await dialog.getByLabel('--time-unit').fill('s');
   await dialog.getByRole('switch', { name: '--skip-existing' }).click();
   await dialog.getByText('The rows will belong to uma.').waitFor();
   await dialog.getByRole('switch', { name: '--history' }).click();

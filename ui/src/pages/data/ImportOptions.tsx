@@ -34,7 +34,7 @@ const fields: Record<string, Option> = {
   'time-unit': {
     label: 'Time units',
     isList: true,
-    hint: 'One COLUMN=UNIT per line. The units are s, ms, us, ns, days and excel.',
+    hint: 'One COLUMN=UNIT or UNIT per line: s, ms, us, ns or days since 1970, or excel for spreadsheet days.',
   },
   rename: { label: 'Rename', isList: true, hint: 'One NAME=COLUMN per line.' },
   'skip-column': { label: 'Omit', isList: true, hint: 'One name per line, or * for all that the table lacks.' },
