@@ -42,7 +42,7 @@ static enum kl_rc find_hits(struct kl_text_query *q, int language, struct kl_sli
     kl_text__begin(q, true);
     for (kl_text__read_document(&r, language, h->reading, text, steps); kl_text_next(&r, &w); h->words = w.position) {
         KL_TRY(kl_text__poll(q, steps, err));
-        if (w.is_skipped || !kl_text__feed_word(q, &w)) {
+        if (w.is_skipped || !kl_text__feed_word(q, text, &w)) {
             continue;
         }
         if (h->n == HITS_MAX) {

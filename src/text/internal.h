@@ -15,9 +15,15 @@ bool kl_text__keeps_first(int language);
 /* Appends a lowercase letter without its accent. Defined in accents.c. */
 void kl_text__put_unaccented(struct kl_buf *out, uint32_t letter);
 
-/* Appends a word in NFKC without the marks of Arabic and Hebrew, in fewer than KL_TEXT_FOLDED_BYTES. A long word is
- * truncated. Defined in normalize.c. */
+#define KL_TEXT__SOFT_HYPHEN 0x00AD
+/* Appends a word in NFKC, in fewer than KL_TEXT_FOLDED_BYTES. Drops soft hyphens and the marks of Arabic and Hebrew,
+ * and unifies the variants of Arabic letters. A long word is truncated. Defined in normalize.c. */
 void kl_text__fold(struct kl_slice word, struct kl_buf *out);
+
+/* Returns true if a folded word of `text` is a single character of a script such as Chinese. Defined in words.c. */
+bool kl_text__is_single(struct kl_slice text, const struct kl_text_word *w);
+/* Returns true if nothing visible separates a word of `text` from an earlier word that ends at the offset `end`. */
+bool kl_text__is_adjacent(struct kl_slice text, size_t end, const struct kl_text_word *w);
 
 #define KL_TEXT__MAX_DEPTH 100 /* maximum nesting depth of parentheses and negations */
 #define KL_TEXT__NONE UINT32_MAX
@@ -37,6 +43,7 @@ struct kl_text__term {
     struct kl_slice stem; /* the stem or prefix to search for */
     uint8_t part;         /* how the term is matched against a word (enum kl_text_part) */
     uint8_t weights;      /* bit w is set if the term matches the weight w; 0 allows every weight */
+    bool continues_run;   /* the term matches only a word that is adjacent to the previous word */
     bool wanted;          /* the term occurs at least once without negation */
     uint16_t next;        /* index + 1 of the next term in the hash chain, or 0 at the end */
     uint32_t count;
@@ -58,6 +65,7 @@ struct kl_text_query {
     bool track_positions; /* word positions are being recorded */
     uint32_t n_positions; /* total number of positions that the terms hold */
     uint32_t words;       /* number of words that kl_text__feed_text has read */
+    size_t previous_end;  /* the offset at which the last word given to kl_text__feed_word ends */
 };
 
 /* Returns an occurrence in a tsvector as a word, which borrows its text. */
@@ -78,8 +86,8 @@ struct kl_text__term *kl_text__find_term(
 void kl_text__begin(struct kl_text_query *q, bool positions);
 /* Records one occurrence of a term. `position` is 0 if it is unknown. */
 void kl_text__feed_term(struct kl_text_query *q, struct kl_text__term *t, uint32_t position);
-/* Records one word of the document. Returns true if it matches any term. */
-bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w);
+/* Records one word of the document `text`. Returns true if it matches any term. */
+bool kl_text__feed_word(struct kl_text_query *q, struct kl_slice text, const struct kl_text_word *w);
 /* Returns true if the words fed so far match the query. */
 bool kl_text__matches_so_far(const struct kl_text_query *q);
 /* Works like kl_text__matches_so_far, and then finishes the document as kl_text__end does. */

@@ -48,6 +48,7 @@ struct kl_text__term *kl_text__find_term(
 
 void kl_text__begin(struct kl_text_query *q, bool positions) {
     q->words = q->n_positions = 0;
+    q->previous_end = 0;
     q->track_positions = positions || q->ordered;
     for (uint32_t i = 0; i < q->n_terms; i++) {
         q->terms[i].count = q->terms[i].positions.n = 0;
@@ -56,22 +57,25 @@ void kl_text__begin(struct kl_text_query *q, bool positions) {
 
 void kl_text__feed_term(struct kl_text_query *q, struct kl_text__term *t, uint32_t position) {
     t->count++;
-    if (q->track_positions && position > 0) {
+    /* A compound word and its parts share a position. */
+    if (q->track_positions && position > 0 &&
+        (t->positions.n == 0 || t->positions.at[t->positions.n - 1] != position)) {
         KL_GROW(t->positions.at, t->positions.cap, t->positions.n + 1);
         t->positions.at[t->positions.n++] = position;
         q->n_positions++;
     }
 }
 
-bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w) {
+bool kl_text__feed_word(struct kl_text_query *q, struct kl_slice text, const struct kl_text_word *w) {
     bool any = false;
     for (struct kl_text__term *t = NULL; (t = kl_text__find_term(q, w, t)) != NULL;) {
-        if (!kl_text__accepts_weight(t, w)) {
+        if (!kl_text__accepts_weight(t, w) || (t->continues_run && !kl_text__is_adjacent(text, q->previous_end, w))) {
             continue;
         }
         any = true;
         kl_text__feed_term(q, t, w->position);
     }
+    q->previous_end = w->to;
     return any;
 }
 
@@ -89,7 +93,7 @@ enum kl_rc kl_text__feed_text(
         }
         q->words += !r.is_rereading;
         if (!w.is_skipped) {
-            kl_text__feed_word(q, &w);
+            kl_text__feed_word(q, text, &w);
         }
     }
 
@@ -354,7 +358,7 @@ enum kl_rc kl_text_match(struct kl_text_query *q, int language, struct kl_slice 
     r.first = kl_text__keeps_first(language) ? q->first : NULL;
     while (!*ret && kl_text_next(&r, &w)) {
         KL_TRY(kl_text__poll(q, steps, err));
-        *ret = !w.is_skipped && kl_text__feed_word(q, &w) && kl_text__matches(q);
+        *ret = !w.is_skipped && kl_text__feed_word(q, text, &w) && kl_text__matches(q);
     }
     return kl_text__poll(q, steps, err);
 }

@@ -87,6 +87,20 @@ static bool is_dropped(uint32_t c) {
     return is_in_script && (c == 0x0640 || kl_utf8_is(c, KL_LETTER_COMBINING));
 }
 
+/* Maps the variants of an Arabic letter to one of them, because each keyboard has only some. */
+static uint32_t unify_letter(uint32_t c) {
+    switch (c) {
+    case 0x0671: /* alef wasla */
+        return 0x0627;
+    case 0x06A9: /* Persian kaf */
+        return 0x0643;
+    case 0x06CC: /* Persian yeh */
+        return 0x064A;
+    default:
+        return c;
+    }
+}
+
 void kl_text__fold(struct kl_slice word, struct kl_buf *out) {
     int32_t codes[WORD_CODES + DECOMPOSED_MAX], parts[DECOMPOSED_MAX];
     size_t n = 0, written = 0;
@@ -94,6 +108,9 @@ void kl_text__fold(struct kl_slice word, struct kl_buf *out) {
     for (word = kl_utf8_cut(word, WORD_SOURCE_BYTES); word.len > 0 && n + written < WORD_CODES;) {
         uint32_t c;
         word = kl_slice_from(word, kl_utf8_char(word, &c));
+        if (c == KL_TEXT__SOFT_HYPHEN) {
+            continue;
+        }
         if (is_inert(c)) {
             put_codes(codes, n, true, out);
             kl_utf8_put(out, c);
@@ -104,7 +121,8 @@ void kl_text__fold(struct kl_slice word, struct kl_buf *out) {
         /* A character can contain a dropped mark, as an alef with a hamza does. */
         const size_t n_parts = decompose(parts, 0, c, true, &moves);
         for (size_t i = 0; i < n_parts; i++) {
-            n = is_dropped((uint32_t)parts[i]) ? n : decompose(codes, n, (uint32_t)parts[i], true, &moves);
+            const uint32_t part = unify_letter((uint32_t)parts[i]);
+            n = is_dropped(part) ? n : decompose(codes, n, part, true, &moves);
         }
     }
     put_codes(codes, n, true, out);

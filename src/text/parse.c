@@ -42,10 +42,21 @@ static enum kl_rc add_word(
     return kl_text__join(b, KL_TEXT__OR, 0, *ret, plain, ret);
 }
 
+/* Works like kl_text_next, but skips the parts of a compound word, which only a document needs. */
+static bool next_word(struct kl_text_reader *r, struct kl_text_word *ret) {
+    const uint32_t position = r->position;
+    while (kl_text_next(r, ret)) {
+        if (ret->position != position) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool is_last_word(struct kl_text_reader r) {
     struct kl_text_word w;
     r.language = KL_TEXT_SIMPLE; /* disable stemming, which would overwrite the stem of the current word */
-    return !kl_text_next(&r, &w);
+    return !next_word(&r, &w);
 }
 
 /* Adds all words of a reader and joins them with `op`. A phrase preserves the distances between the words. `last`
@@ -55,8 +66,13 @@ static enum kl_rc add_words_of(struct kl_text__builder *b, struct kl_text_reader
     enum kl_text_part last, struct kl_text__part *ret) {
     struct kl_text_word w;
     bool any = false;
+    size_t run_end = 0; /* the end of the previous word if it is a single character, and otherwise 0 */
     *ret = (struct kl_text__part){.node = KL_TEXT__NONE};
-    for (; !is_full(b) && kl_text_next(r, &w); any = true) {
+    for (; !is_full(b) && next_word(r, &w); any = true) {
+        const bool is_in_run = kl_text__is_search(b->syntax) && kl_text__is_single(r->text, &w);
+        b->continues_run = is_in_run && run_end > 0 && kl_text__is_adjacent(r->text, run_end, &w);
+        run_end = is_in_run ? w.to : 0;
+
         enum kl_text_part part = b->syntax == KL_TEXT_FORMULA || is_last_word(*r) ? last : KL_TEXT_WHOLE;
         struct kl_text__part one = {.node = KL_TEXT__NONE};
         if (!w.stop || (part != KL_TEXT_WHOLE && b->syntax != KL_TEXT_FORMULA)) {

@@ -30,23 +30,29 @@ static enum kl_rc add_node(struct kl_text__builder *b, struct kl_text__node node
     return KL_OK;
 }
 
+static bool is_same_term(const struct kl_text__term *a, const struct kl_text__term *b) {
+    return a->part == b->part && a->weights == b->weights && a->continues_run == b->continues_run &&
+           kl_slice_eq(a->stem, b->stem);
+}
+
 enum kl_rc kl_text__add_word(
     struct kl_text__builder *b, struct kl_slice stem, enum kl_text_part part, struct kl_text__part *ret) {
     struct kl_text_query *q = b->query;
+    struct kl_text__term term = {
+        .stem = stem, .part = (uint8_t)part, .weights = b->weights, .continues_run = b->continues_run};
     uint32_t i = 0;
-    while (i < q->n_terms &&
-           !(b->terms[i].part == part && b->terms[i].weights == b->weights && kl_slice_eq(b->terms[i].stem, stem))) {
+    while (i < q->n_terms && !is_same_term(&b->terms[i], &term)) {
         i++;
     }
     if (++b->words > KL_TEXT_QUERY_WORDS) {
         return kl_fail(b->err, KL_E_EXEC, "text search query has more than %d words", KL_TEXT_QUERY_WORDS);
     }
     if (i == q->n_terms) {
-        struct kl_slice own = kl_arena_dup(&q->arena, stem);
-        if (!own.ptr) {
+        term.stem = kl_arena_dup(&q->arena, stem);
+        if (!term.stem.ptr) {
             return query_too_long(b->err);
         }
-        b->terms[q->n_terms++] = (struct kl_text__term){.stem = own, .part = (uint8_t)part, .weights = b->weights};
+        b->terms[q->n_terms++] = term;
     }
     *ret = (struct kl_text__part){0};
     return add_node(b, (struct kl_text__node){.op = KL_TEXT__WORD, .left = i}, &ret->node);

@@ -24,7 +24,8 @@ struct kl_text__builder {
     struct kl_slice text;
     size_t at;
     uint32_t words, depth;
-    uint8_t weights; /* the weights that were specified for the current word, as in struct kl_text__term */
+    uint8_t weights;    /* the weights that were specified for the current word, as in struct kl_text__term */
+    bool continues_run; /* the current word directly follows another single character, as in struct kl_text__term */
     struct kl_text__node nodes[4 * KL_TEXT_QUERY_WORDS];
     struct kl_text__term terms[KL_TEXT_QUERY_WORDS];
 };

@@ -109,7 +109,7 @@ enum kl_rc kl_text__feed_vector(
     for (kl_tsvector_read(&r, vector); kl_tsvector_next(&r);) {
         const struct kl_text_word w = kl_text__word_of(&r.lexeme);
         KL_TRY(kl_text__poll(q, steps, err));
-        kl_text__feed_word(q, &w);
+        kl_text__feed_word(q, vector, &w);
     }
     /* Sort the positions of prefix terms, which can match several lexemes and so collect positions out of order. */
     for (struct kl_text__term *t = q->terms; q->track_positions && t < q->terms + q->n_terms; t++) {

@@ -1,11 +1,16 @@
 /* The tokenizer, which splits a document into words. text.h has the rules.
  *
  * To fold a word, the reader finds its end in the original text, normalizes it, and splits the result again, because
- * one character can stand for several words. ASCII and the common letters of other scripts bypass that. */
+ * one character can stand for several words. ASCII and the common letters of other scripts bypass that.
+ *
+ * A compound word contains a subscript or superscript digit, or the non-joiner that precedes a Persian suffix. The
+ * folded reading returns the whole word, and then its parts at the same position. */
 #include "text/internal.h"
 
 #define CHECK_BYTES ((size_t)64 << 10) /* the distance between two checks of the budget */
 #define REREAD_GAP (1u << 24)          /* the positions between the two readings; no phrase is so wide */
+#define PART_MARKER '\1'               /* precedes each part of a compound word in r->folded */
+#define NON_JOINER 0x200C
 
 /* Returns true for characters of scripts that are written without spaces, in which each character is a word. */
 static bool is_single_char_word(uint32_t c) {
@@ -49,12 +54,41 @@ static bool is_folded(uint32_t c) {
 
 /* Returns true for combining accents and joiners, which a word without accents omits. */
 static bool is_mark(uint32_t c) {
-    return (c >= 0x0300 && c <= 0x036F) || c == 0x200C || c == 0x200D || (c >= 0x1AB0 && c <= 0x1AFF) ||
+    return (c >= 0x0300 && c <= 0x036F) || c == NON_JOINER || c == 0x200D || (c >= 0x1AB0 && c <= 0x1AFF) ||
            (c >= 0x1DC0 && c <= 0x1DFF) || (c >= 0x20D0 && c <= 0x20FF) || (c >= 0xFE00 && c <= 0xFE0F);
 }
 
 /* Returns true for a character that can continue a word but not start one, such as the virama of Indic scripts. */
 static bool continues_word(uint32_t c) { return is_mark(c) || kl_utf8_is(c, KL_LETTER_COMBINING); }
+
+/* Returns true for a subscript or superscript digit. */
+static bool is_small_digit(uint32_t c) {
+    return c == 0x00B2 || c == 0x00B3 || c == 0x00B9 || c == 0x2070 || (c >= 0x2074 && c <= 0x2079) ||
+           (c >= 0x2080 && c <= 0x2089);
+}
+
+/* Returns true for a character without a width, which does not interrupt a run of single-character words. */
+static bool is_invisible(uint32_t c) {
+    return is_mark(c) || c == KL_TEXT__SOFT_HYPHEN || (c >= 0x200B && c <= 0x200F) || c == 0x2060 || c == 0xFEFF ||
+           (c >= 0xE0100 && c <= 0xE01EF); /* variation selectors of ideographs */
+}
+
+bool kl_text__is_single(struct kl_slice text, const struct kl_text_word *w) {
+    uint32_t c;
+    kl_utf8_char(kl_slice_from(text, w->from), &c);
+    const bool is_enclosed = c >= 0x3200 && c <= 0x33FF; /* it may stand for parentheses or for Latin letters */
+    return is_single_char_word(c) || (is_single_if_folded(c) && !is_enclosed);
+}
+
+bool kl_text__is_adjacent(struct kl_slice text, size_t end, const struct kl_text_word *w) {
+    for (uint32_t c; end < w->from;) {
+        end += kl_utf8_char(kl_slice_from(text, end), &c);
+        if (!is_invisible(c)) {
+            return false;
+        }
+    }
+    return true;
+}
 
 /* The table below maps ASCII letters and digits to lowercase, and separators to 0. */
 #define GAP "\0\0\0\0\0\0"
@@ -151,6 +185,15 @@ static void extend_single(struct kl_text_reader *r, uint32_t last, struct spelli
     }
 }
 
+/* Returns true if c, which is not a letter, continues the word in r->word. */
+static bool continues_spelling(const struct kl_text_reader *r, const struct spelling *s, uint32_t c) {
+    if (s->len == 0) {
+        return false;
+    }
+    const bool is_after_digit = (unsigned char)r->word[s->len - 1] <= '9'; /* 10² must not become 102 */
+    return continues_word(c) || (folds(r) && (c == KL_TEXT__SOFT_HYPHEN || (is_small_digit(c) && !is_after_digit)));
+}
+
 /* Consumes the character at r->at, which is not ASCII, if it belongs to the word. Returns false if the word ends. */
 static bool read_character(struct kl_text_reader *r, struct spelling *s) {
     uint32_t c;
@@ -159,7 +202,7 @@ static bool read_character(struct kl_text_reader *r, struct spelling *s) {
     if (!alone && c >= 0x1100 && folds(r) && is_single_if_folded(c)) {
         alone = r->differs = true;
     }
-    if ((alone && s->len > 0) || !(is_letter(r, c) || (s->len > 0 && continues_word(c)))) {
+    if ((alone && s->len > 0) || !(is_letter(r, c) || continues_spelling(r, s, c))) {
         return false;
     }
 
@@ -227,11 +270,45 @@ static bool binds_next(const struct kl_text_reader *r) {
     return is_letter(r, c);
 }
 
+/* Returns the length of the first part of a word, and sets *ret_next to the offset of the remaining parts. */
+static size_t find_part(struct kl_slice word, size_t *ret_next) {
+    bool is_arabic = false;
+    for (size_t at = 0; at < word.len; at = *ret_next) {
+        uint32_t c;
+        *ret_next = at + kl_utf8_char(kl_slice_from(word, at), &c);
+        if (is_small_digit(c) || (c == NON_JOINER && is_arabic)) {
+            return at;
+        }
+        is_arabic |= (c >= 0x0600 && c <= 0x06FF) || (c >= 0xFB50 && c <= 0xFDFF) || (c >= 0xFE70 && c <= 0xFEFC);
+    }
+    return *ret_next = word.len;
+}
+
+/* Appends the folded parts of a word, if it is a compound. Omits those that do not fit. */
+static void add_parts(struct kl_slice word, struct kl_buf *out) {
+    char space[KL_TEXT_FOLDED_BYTES];
+    word = kl_utf8_cut(word, KL_TEXT_FOLDED_BYTES);
+    size_t next;
+    for (struct kl_slice rest = word; rest.len > 0; rest = kl_slice_from(rest, next)) {
+        const size_t len = find_part(rest, &next);
+        if (len == word.len) {
+            return;
+        }
+        struct kl_buf part = kl_buf_on(space, sizeof(space));
+        kl_text__fold(kl_slice(rest.ptr, len), &part);
+        if (part.len > 0 && out->len + 1 + part.len < KL_TEXT_FOLDED_BYTES) {
+            kl_buf_putc(out, PART_MARKER);
+            kl_buf_slice(out, kl_buf_view(&part));
+        }
+    }
+}
+
 /* Folds the word that was just read into r->folded. Returns false if that changes nothing. */
 static bool fold(struct kl_text_reader *r) {
     const struct kl_slice original = kl_slice(r->text.ptr + r->word_from, r->at - r->word_from);
     struct kl_buf out = kl_buf_on(r->folded, sizeof(r->folded));
     kl_text__fold(original, &out);
+    add_parts(original, &out);
     if (kl_slice_eq(kl_buf_view(&out), original)) {
         return false;
     }
@@ -248,6 +325,9 @@ static struct spelling read_folded(struct kl_text_reader *r) {
         &parts, KL_TEXT_SIMPLE, KL_TEXT_FOLDED, kl_slice(r->folded + r->folded_at, r->folded_len - r->folded_at));
     const struct spelling s = skip(&parts) ? read_word(&parts) : (struct spelling){0};
     memcpy(r->word, parts.word, s.len);
+    if (s.len > 0 && r->folded_at > 0 && r->folded[r->folded_at] == PART_MARKER) {
+        r->position--; /* a part repeats the position of the whole word */
+    }
     r->folded_at += parts.at;
     return s;
 }

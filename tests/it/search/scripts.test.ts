@@ -23,13 +23,24 @@ const examples: Record<string, Example[]> = {
     ['it@example.com', 'ask [ｉｔ]＠[ｅｘａｍｐｌｅ]．[ｃｏｍ]', 'example.com'],
     ['ｓｅｔｔ*', 'my [ｓｅｔｔｉｎｇｓ]', 'a set'],
     ['tiếng', nfd('[Tiếng] Việt')],
+    ['co2', 'less [CO₂]', 'CO Denver'],
+    ['NH₃', 'less [NH₃]', 'NH Denver', 'NH 3'],
+    ['H₂O', 'pure [h2o]', 'H O'],
+    ['"einstein wrote"', 'as [Einstein¹²] [wrote]'],
+    ['m²*', 'about 50 [m2]', 'a map'],
+    ['102', 'room [102]', '10²'],
+    ['hyphenation', 'bad [hy\u00adphen\u00adation]'],
+    ['the thé', 'du [thé] vert', 'the tea'],
   ],
   Greek: [['ελλάδα', nfd('η [Ελλάδα]')]],
   Cyrillic: [[nfd('новый'), '[Новый] год']],
   Chinese: [
     ['上海', '上周我们在海边讨论了[上海]的项目', '海上'],
     ['文件', '打开[\u2f42件]'],
+    ['南京 -天气', '[南京]的天，气氛好', '南京的天气'],
     ['北京 -天气', '[北京]的天空', '北京的天气'],
+    ['京都', '去[京都]，不去东京。都行', '去东京。都可以', '东京 都可以'],
+    ['用python写', '[用] [Python] [写]代码'],
   ],
   Japanese: [
     ['会議\u3000資料', '[会議]の[資料]を送ります', '会議は明日です'],
@@ -37,9 +48,15 @@ const examples: Record<string, Example[]> = {
     ['ガイド', '[ｶﾞｲﾄﾞ]を読む', 'ｶｲﾄ'],
     ['かき', '[かき]を食べる', nfd('かぎ')],
     ['株式会社', '山田[㍿]です'],
+    ['㈱田中', '([株])[田中]'],
+    ['葛飾', '[葛]\u{e0100}[飾]区'],
+    ['ジョン・スミス', '[ジョン] [スミス]さん'],
   ],
   Korean: [
-    ['회의', '내일 [회의]는 세 시에 시작합니다', '의회'],
+    ['회의', '내일 [회의]는 세 시에 시작합니다', '의회', '사회 의자'],
+    ['"오늘 점심"', '[오늘] [점심]은', '오 늘 점심'],
+    ['"어제 저녁"', '[어제저녁]에'],
+    ['학교 서울', '[서울]에 있는 [학교]', '서울 대학 교수'],
     ['보고서', nfd('분기[보고서].pdf'), nfd('보고선')],
     ['ㅋㅋ', '좋아[ㅋㅋ]'],
   ],
@@ -48,6 +65,14 @@ const examples: Record<string, Example[]> = {
     ['ك\u064eت\u064eب\u064e', '[كت\u0640\u0640ب] الدرس'],
     ['احمد', '[أحمد] هنا'],
     ['سلام', '[\ufeb3\ufefc\ufee1] عليكم'],
+    ['الحمد', '[\u0671ل\u0652ح\u064eم\u0652د\u064f] لله'],
+  ],
+  Persian: [
+    ['کتاب', 'این [کتاب\u200cها] خوب', 'کتابخانه'],
+    ['\u0643ود\u0643 ها', 'این [\u06a9ود\u06a9\u200cها] خوب'],
+    ['عل\u064a', '[عل\u06cc] آمد'],
+    ['"من میخواهم بروم"', '[من] [می\u200cخواهم] [بروم]'],
+    ['می\u200cدانم', '[میدانم] که', 'می\u200cروم'],
   ],
   Hebrew: [['שלום', '[ש\u05b8\u05c1לו\u05b9ם] עולם', 'שלם']],
   Thai: [
@@ -57,6 +82,7 @@ const examples: Record<string, Example[]> = {
     ['น้ำ', 'ดื่ม[น้\u0e4d\u0e32]เย็น', 'นำทาง'],
   ],
   Lao: [['ຂ່າວ', 'ມີ[ຂ່າວ]ດີ', 'ກິນຂ້າວ']],
+  Khmer: [['ភាសាខ្មែរ', '[ភាសា]\u200b[ខ្មែរ]']],
   Devanagari: [['\u095bरा', '[ज\u093cरा] रुको', 'जरा']],
 };
 
@@ -147,7 +173,12 @@ for (const [script, list] of Object.entries(examples)) {
 
 test("PostgreSQL's functions do not fold, with or without an index, but a question does", async () => {
   const strings = ['회의는 내일', '회의 시작', 'ｉｎｖｏｉｃｅ', 'invoice', 'شكرا\u064b', 'شكرا'];
+  strings.push('北京。都', 'CO₂ hy\u00adphen', 'کتاب\u200cها');
   const expected: [string, number[]][] = [
+    [`to_tsvector(body) @@ to_tsquery('京都')`, [6]],
+    [`to_tsvector(body) @@ to_tsquery('co <-> hy <-> phen')`, [7]],
+    [`to_tsvector(body) @@ to_tsquery('co2 | hyphen | کتاب')`, []],
+    [`to_tsvector(body) @@ to_tsquery('کتاب\u200cها')`, [8]],
     [`to_tsvector(body) @@ to_tsquery('회의')`, [1]],
     [`to_tsvector(body) @@ to_tsquery('ｉｎｖｏｉｃｅ')`, [2]],
     [`to_tsvector(body) @@ to_tsquery('invoice')`, [3]],

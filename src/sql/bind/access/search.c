@@ -47,7 +47,11 @@ static bool is_blank(const struct cover *c, const struct kl_expr *e, bool separa
     }
     struct kl_slice text = kl_val_slice(&e->value);
     kl_text_read(&r, KL_TEXT_SIMPLE, KL_TEXT_BOTH, text);
-    return !kl_text_next(&r, &w) && (!separates || (text.len && memchr(text.ptr, ' ', text.len)));
+    if (separates && (text.len == 0 || memchr(text.ptr, ' ', text.len) == NULL)) {
+        return false;
+    }
+    const bool may_extend_word = separates && (unsigned char)text.ptr[0] >= 0x80; /* as a mark or a superscript does */
+    return !may_extend_word && !kl_text_next(&r, &w);
 }
 
 static bool covers(const struct cover *c, const struct kl_expr *e);
