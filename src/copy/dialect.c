@@ -282,7 +282,9 @@ static enum kl_rc check_header(
         const struct kl_copy_cell cell = {KL_COPY_PLAIN, kl_slice_str(names->all[i].name)};
         const uint8_t type = kl_copy__guess_type(KL_TYPE(NULL), &cell, false).id;
         const unsigned forms = KL_COPY_DATE_FORMS | KL_COPY_NUMBER_FORMS, n = f->layout.skip_lines;
-        if (kl_type_is_point(type) || type == KL_T_UUID || kl_copy_read_forms(cell.text, forms).forms != 0) {
+        const bool is_date = strpbrk(names->all[i].name, "0123456789") != NULL && /* unlike "today" */
+                             kl_val_parse(KL_TYPE(TIMESTAMP), cell.text, NULL, &(struct kl_val){0}, NULL) == KL_OK;
+        if (is_date || type == KL_T_UUID || kl_copy_read_forms(cell.text, forms).forms != 0) {
             kl_fail(err, KL_E_INVALID_INPUT, "%s:%u: this line may be a row, not a header, because it has \"%.*s\"",
                 f->name, n + 1, KL_FMT(kl_utf8_cut(cell.text, 40)));
             kl_err_hint(err, "For a row, add --no-header and a column list. For a header, add --skip-lines %u.", n);

@@ -83,6 +83,10 @@ static void observe_new(
     }
 }
 
+static bool is_json_value(const struct kl_copy_source *f, const struct kl_copy_cell *cell) {
+    return cell->kind == KL_COPY_PLAIN && (f->layout.format == KL_COPY_JSON || f->layout.format == KL_COPY_JSONL);
+}
+
 static unsigned unit_of(const struct kl_copy_evidence *e, const struct kl_copy_layout *l) {
     return (e->unit != 0 ? e->unit : l->form & KL_COPY_UNITS) & ~KL_COPY_NO_UNIT;
 }
@@ -101,6 +105,7 @@ static void observe_time(struct kl_copy_evidence *e, const struct kl_copy_source
     e->needs_unit = e->needs_unit || kl_copy__check_unit(&f->layout, type, 0, cell, &err) != KL_OK;
     if (!is_plausible && e->implausible.file == NULL) {
         set_example(&e->implausible, f, cell->text, line);
+        e->is_json_number = is_json_value(f, cell);
     }
 }
 
@@ -108,14 +113,12 @@ void kl_copy__observe(struct kl_copy_survey *s, const struct kl_copy_source *f, 
     const struct kl_copy_cell *cell, uint64_t line) {
     struct kl_copy_evidence *e = &s->evidence[i];
     const struct kl_type type = s->columns.all[i].type;
-    bool is_json_value =
-        cell->kind == KL_COPY_PLAIN && (f->layout.format == KL_COPY_JSON || f->layout.format == KL_COPY_JSONL);
     if (cell->kind == KL_COPY_NULL || cell->kind == KL_COPY_ABSENT) {
         return;
     }
     if (s->table == NULL) {
         observe_new(e, f, cell, line);
-    } else if (kl_type_is_number(type.id) && !is_json_value) {
+    } else if (kl_type_is_number(type.id) && !is_json_value(f, cell)) {
         add_clue(&e->numbers, KL_COPY_NUMBER_FORMS, f, type.id, cell->text, line);
     } else if (kl_type_is_point(type.id) && cell->text.len > 0) {
         observe_time(e, f, type, cell, line);
@@ -173,10 +176,11 @@ static enum kl_rc decide_form(struct kl_copy_survey *s, size_t i, unsigned decid
         e->unit = KL_COPY_NO_UNIT;
         kl_copy__note(s, "%s: --time-unit does not apply, because %s needs no unit", column->name, e->implausible.text);
     } else if (e->implausible.file != NULL && !e->has_time) {
-        const struct kl_copy_cell cell = {KL_COPY_PLAIN, kl_slice_str(e->implausible.text)};
+        const struct kl_copy_cell cell = {
+            e->is_json_number ? KL_COPY_PLAIN : KL_COPY_QUOTED, kl_slice_str(e->implausible.text)};
+        const struct kl_copy_layout l = {.format = KL_COPY_JSON, .form = s->options->form};
         /* This value has failed the check before, so the call only sets the error. */
-        (void)kl_copy__check_unit(
-            &(struct kl_copy_layout){.format = KL_COPY_JSON}, column->type, unit_of(e, s->options), &cell, err);
+        (void)kl_copy__check_unit(&l, column->type, unit_of(e, s->options), &cell, err);
         return locate(&e->implausible, column, err);
     }
     e->form = prescribed_form(s, column, family);

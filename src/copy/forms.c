@@ -2,6 +2,7 @@
  * value can be valid in several forms, as 03/04/2026 and 1,234 are, and is then read only in the form of its column.
  * Any thread. */
 #include "copy/internal.h"
+#include "types/array.h"
 
 #include <ctype.h>
 #include <math.h>
@@ -176,6 +177,53 @@ static void put_iso_offset(struct kl_slice text, struct kl_buf *out) {
     }
 }
 
+/* Works like put_iso_offset for any other abbreviation, as in EST-05:00. Fails unless the offset is that of the
+ * abbreviation, because EST+5 and MSK+2 have other meanings. */
+static enum kl_rc put_named_offset(struct kl_slice text, struct kl_buf *out, struct kl_err *err) {
+    const char *colon = memchr(text.ptr, ':', text.len);
+    for (size_t i = colon != NULL ? (size_t)(colon - text.ptr) : text.len, n_letters = 0; i + 1 < text.len; i++) {
+        if (n_letters >= 3 && (text.ptr[i] == '+' || text.ptr[i] == '-') && isdigit((unsigned char)text.ptr[i + 1]) &&
+            text.ptr[i - n_letters - 1] != '/' && kl_timestamp_has_zone(text)) {
+            struct kl_val named, offset;
+            kl_buf_printf(out, "%.*s%.*s", (int)(i - n_letters), text.ptr, KL_FMT(kl_slice_from(text, i)));
+            if (kl_val_parse(KL_TYPE(DATETIME), kl_slice_head(text, i), NULL, &named, NULL) == KL_OK &&
+                kl_val_parse(KL_TYPE(DATETIME), kl_buf_view(out), NULL, &offset, NULL) == KL_OK &&
+                named.i == offset.i) {
+                return KL_OK;
+            }
+            kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_DATETIME_FORMAT,
+                "the zone and the offset in \"%.*s\" may differ", KL_FMT(kl_utf8_cut(text, 60)));
+            kl_err_hint(err, "Write only the offset, such as -05:00.");
+            return KL_E_TYPE;
+        }
+        n_letters = isalpha((unsigned char)text.ptr[i]) ? n_letters + 1 : 0;
+    }
+    return KL_OK;
+}
+
+/* Fails if a value appears to be a date without separators, unless it is 20260131, or 260131 in the order ymd. */
+static enum kl_rc check_compact(const struct kl_copy_layout *l, struct kl_slice text, struct kl_err *err) {
+    char storage[16];
+    struct kl_buf iso = kl_buf_on(storage, sizeof(storage));
+    text = kl_slice_trim(text);
+    const size_t n = count_digits(text);
+    if (n != 6 && n != 8 && n != 12 && n != 14) {
+        return KL_OK;
+    }
+    kl_buf_printf(&iso, "%.*s %.*s", (int)KL_MIN(n, 8), text.ptr, n > 8 ? (int)n - 8 : 0, text.ptr + KL_MIN(n, 8));
+    const bool is_iso = kl_val_parse(KL_TYPE(TIMESTAMP), kl_buf_view(&iso), NULL, &(struct kl_val){0}, NULL) == KL_OK;
+    struct kl_slice year = kl_slice_from(text, n == 8 ? 4 : 0);
+    const bool has_century = consume(&year, "19") || consume(&year, "20");
+    if (n == 6 ? is_iso && (l->form & KL_COPY_YMD) : !has_century || is_iso == (n == 8)) {
+        return KL_OK;
+    }
+    kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_DATETIME_FORMAT, "\"%.*s\" may be a date without separators",
+        KL_FMT(kl_utf8_cut(text, 40)));
+    kl_err_hint(err, "%sWrite it as in 2026-01-31 10:30, or import it as text and use to_timestamp().",
+        n == 6 && is_iso ? "If it is YYMMDD, add --date-order ymd. " : "");
+    return KL_E_TYPE;
+}
+
 /* ---- numbers for dates and timestamps ---- */
 
 static bool parse_time_number(struct kl_slice text, long double *ret) {
@@ -221,6 +269,7 @@ enum kl_rc kl_copy__check_unit(const struct kl_copy_layout *l, struct kl_type ty
         {1e17L, "us", "microseconds since 1970"}, {INFINITY, "ns", "nanoseconds since 1970"}};
     long double n;
     struct kl_val v;
+    KL_TRY(unit == 0 ? check_compact(l, cell->text, err) : KL_OK);
     if (!parse_time_number(cell->text, &n)) {
         return KL_OK;
     }
@@ -340,6 +389,7 @@ static enum kl_rc put_point(const struct kl_copy_layout *l, struct kl_type type,
     long double n;
     int64_t own;
     if (!parse_time_number(cell->text, &n)) {
+        KL_TRY(check_compact(l, cell->text, err));
         return put_in_form(l, type.id, form & KL_COPY_DATE_FORMS, cell->text, out, err);
     }
 
@@ -356,13 +406,56 @@ static enum kl_rc put_point(const struct kl_copy_layout *l, struct kl_type type,
     return KL_OK;
 }
 
+/* Standardizes the elements of an array of times or intervals. Without a unit, a number for a time in a JSON array is
+ * left to the array's parser, which reads it as the server writes it. */
+static enum kl_rc standardize_elements(const struct kl_copy_layout *l, struct kl_type element, struct kl_arena *arena,
+    struct kl_copy_cell *cell, struct kl_err *err) {
+    struct kl_val array, v;
+    if (kl_val_parse(kl_array_type(KL_TYPE(TEXT)), cell->text, arena, &array, NULL) != KL_OK) {
+        return KL_OK; /* the column's type reports it */
+    }
+    struct kl_array_reader r = kl_array_read(&array);
+    struct kl_array_builder b = {.arena = arena, .element = KL_T_TEXT};
+    const bool keeps_numbers = element.id != KL_T_INTERVAL && cell->text.ptr[0] == '[' && !(l->form & KL_COPY_UNITS);
+    bool has_changed = false;
+    for (; kl_array_next(&r, &v); kl_array_add(&b, &v)) {
+        struct kl_copy_cell item = {KL_COPY_PLAIN, v.null ? KL_S("") : kl_val_slice(&v)};
+        if (!v.null && !(keeps_numbers && is_whole(item.text))) {
+            KL_TRY(kl_copy__standardize(l, element, l->form & KL_COPY_DATE_FORMS, arena, &item, err));
+            has_changed |= item.text.ptr != kl_val_slice(&v).ptr;
+            v = kl_val_text(item.text);
+        }
+    }
+    if (has_changed) {
+        kl_auto_buf text = {0};
+        KL_TRY(kl_array_finish(&b, &r.shape, &array, err));
+        kl_val_to_text(&array, &text);
+        cell->text = text.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&text));
+    }
+    return cell->text.ptr != NULL ? KL_OK : kl_fail_memory(err);
+}
+
 enum kl_rc kl_copy__standardize(const struct kl_copy_layout *l, struct kl_type type, unsigned form,
     struct kl_arena *arena, struct kl_copy_cell *cell, struct kl_err *err) {
     char storage[KL_COPY__FORM_BYTES];
     struct kl_buf out = kl_buf_on(storage, sizeof(storage));
     const struct kl_slice text = cell->text;
+    const struct kl_type element = kl_type_scalar(type);
+    if (type.id == KL_T_ARRAY && text.len > 0 && (kl_type_is_point(element.id) || element.id == KL_T_INTERVAL)) {
+        return standardize_elements(l, element, arena, cell, err);
+    }
     if (text.len == 0 || text.len > KL_COPY__FORM_BYTES) {
         return KL_OK;
+    }
+
+    /* The type would read a number as seconds, whatever --time-unit is. */
+    long double n;
+    if (type.id == KL_T_INTERVAL && (is_json_number(l, cell) || (l->form & KL_COPY_UNITS)) &&
+        parse_time_number(text, &n) && n != 0) {
+        kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_DATETIME_FORMAT, "the interval %.*s is a number without a unit",
+            KL_FMT(kl_utf8_cut(text, 40)));
+        kl_err_hint(err, "--time-unit does not apply. Write a string such as \"90 ms\", or use a numeric column.");
+        return KL_E_TYPE;
     }
     if (kl_type_is_number(type.id) && !is_whole(text)) {
         KL_TRY(put_in_form(l, type.id, is_json_number(l, cell) ? KL_COPY_POINT : form, text, &out, err));
@@ -379,6 +472,9 @@ enum kl_rc kl_copy__standardize(const struct kl_copy_layout *l, struct kl_type t
     struct kl_slice standard = out.len > 0 && !out.failed ? kl_buf_view(&out) : text;
     if (kl_type_is_temporal(type.id)) {
         put_iso_offset(standard, &zoned);
+        if (zoned.len == 0 && (type.id == KL_T_TIMESTAMP || type.id == KL_T_DATETIME)) {
+            KL_TRY(put_named_offset(standard, &zoned, err));
+        }
         standard = zoned.len > 0 ? kl_buf_view(&zoned) : standard;
     }
     if (standard.ptr != text.ptr && !kl_slice_eq(standard, text)) {

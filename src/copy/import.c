@@ -1,6 +1,7 @@
 /* Reads the rows of a file as its layout describes them. The server does this for COPY with LAYOUT. `kalam import` does
  * it too, to divide a file into requests, and usually needs only the text of each row. Any thread. */
 #include "copy/internal.h"
+#include "copy/joined.h"
 #include "types/pg_type.h"
 
 #include <stdio.h>
@@ -125,18 +126,16 @@ static const char *select_fields(struct kl_copy_import *m) {
     return NULL;
 }
 
-/* Returns true if a record of a TSV file has several lines, each of which has the fields of a row. Many programs write
- * TSV without quoting, so the quotes that join such lines may be text. */
-static bool is_joined(const struct kl_copy_import *m, struct kl_slice record) {
-    const char line_end = m->reader->in->line_end;
-    if (m->layout->format != KL_COPY_TSV || m->reader->delimiter != '\t' || m->n_needed < 2 || record.len == 0 ||
+bool kl_copy_is_joined(const struct kl_copy_reader *r, struct kl_slice record, size_t n_min, size_t n_max) {
+    const char line_end = r->in->line_end;
+    if (r->format != KL_COPY_TSV || r->delimiter != '\t' || n_min < 2 || record.len == 0 ||
         memchr(record.ptr, line_end, record.len) == NULL) {
         return false;
     }
     for (size_t i = 0, start = 0, n_fields = 1; i <= record.len; i++) {
         if (i < record.len && record.ptr[i] != line_end) {
             n_fields += record.ptr[i] == '\t';
-        } else if ((n_fields < m->n_needed || n_fields > m->n_fields) &&
+        } else if ((n_fields < n_min || n_fields > n_max) &&
                    kl_slice_trim(kl_slice(record.ptr + start, i - start)).len > 0) {
             return false;
         } else {
@@ -161,8 +160,8 @@ static enum kl_rc next_record(struct kl_copy_import *m, struct kl_copy_row *ret,
             break;
         }
     }
-    m->is_joined = is_joined(m, ret->raw);
-    ret->fault = m->is_joined ? "each line of a quoted field is a full row, so the quotes may be text" : ret->fault;
+    m->is_joined = kl_copy_is_joined(r, ret->raw, m->n_needed, m->n_fields);
+    ret->fault = m->is_joined ? KL_COPY_JOINED : ret->fault;
     ret->fault = ret->fault != NULL || r->raw_only ? ret->fault : select_fields(m);
     return KL_OK;
 }

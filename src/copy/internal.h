@@ -75,7 +75,8 @@ unsigned kl_copy__forms_of(uint8_t type);
 bool kl_copy__implies_point(const struct kl_copy_layout *l, uint8_t type, struct kl_slice text);
 /* Fails with the error for a value that has several readings in `forms`. */
 kl_failure kl_copy__fail_ambiguous(struct kl_slice text, unsigned forms, struct kl_err *err);
-/* Fails if a value for a date or timestamp is a number that is not a plausible time in `unit`, which may be 0. */
+/* Fails if a value for a date or timestamp is a number that is not a plausible time in `unit`, which may be 0.
+ * Without a unit, also fails for most dates without separators. */
 enum kl_rc kl_copy__check_unit(const struct kl_copy_layout *l, struct kl_type type, unsigned unit,
     const struct kl_copy_cell *cell, struct kl_err *err);
 /* Rewrites a cell so that the parser of its type accepts it. `form` is its column's entry of kl_copy_import.forms.
@@ -112,6 +113,7 @@ struct kl_copy_evidence {
     struct kl_type as_is, as_date, as_point, as_comma;
     bool has_decimal_comma;
     struct kl_copy__example implausible; /* the first number that is not a plausible time in the column's unit */
+    bool is_json_number;                 /* that number is unquoted in JSON */
     bool has_time;                       /* some value is a plausible time */
     bool needs_unit;                     /* some number is not a time without a unit */
     unsigned unit;                       /* the unit of this column alone, or 0 */

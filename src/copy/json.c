@@ -5,6 +5,7 @@
 #include "copy/json.h"
 #include "base/json.h"
 #include "copy/internal.h"
+#include "types/array.h"
 #include "types/timestamp_number.h"
 
 #include <stdio.h>
@@ -108,11 +109,28 @@ static struct kl_slice unwrap(struct kl_slice value, struct kl_arena *arena, int
     return quoted != NULL ? kl_slice_str(quoted) : KL_SLICE_NONE;
 }
 
+/* Returns an array without the wrappers of its elements, or KL_SLICE_NONE if the arena is full. */
+static struct kl_slice unwrap_elements(struct kl_slice array, struct kl_arena *arena) {
+    kl_auto_buf out = {0};
+    struct kl_json_walk w;
+    if (memchr(array.ptr, '$', array.len) == NULL || !kl_json_walk(&w, array, false)) {
+        return array;
+    }
+    for (struct kl_slice key, item; kl_json_next(&w, &key, &item);) {
+        item = unwrap(item, arena, 0);
+        out.failed |= item.ptr == NULL;
+        kl_buf_putc(&out, out.len == 0 ? '[' : ',');
+        kl_buf_slice(&out, item);
+    }
+    kl_buf_putc(&out, ']');
+    return out.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&out));
+}
+
 /* Converts a JSON value to a cell for a column of the given type. */
 static enum kl_rc convert_value(struct kl_copy_reader *r, struct kl_type type, struct kl_slice value,
     struct kl_copy_cell *ret, struct kl_err *err) {
-    if (r->is_forgiving && type.id != KL_T_JSON && value.ptr[0] == '{') {
-        value = unwrap(value, &r->arena, 0);
+    if (r->is_forgiving && kl_type_scalar(type).id != KL_T_JSON) {
+        value = type.id == KL_T_ARRAY ? unwrap_elements(value, &r->arena) : unwrap(value, &r->arena, 0);
         KL_TRY_ALLOC(value.ptr != NULL, err);
     }
     enum kl_json_kind kind = kl_json_kind(value);

@@ -98,8 +98,9 @@ static enum kl_rc fail_unknown(
     for (size_t i = 0; i < s->columns.n; i++) {
         kl_buf_printf(&all, "%s%s", i > 0 ? ", " : "", s->columns.all[i].name);
     }
-    kl_fail(err, KL_E_INVALID_INPUT, "%s: the table has no column that matches \"%.*s\"", f->name,
-        KL_FMT(kl_utf8_cut(name, 100)));
+    bool is_decomposed = name.len > 0 && memchr(name.ptr, '\xcc', name.len) != NULL; /* U+0300 to U+033F */
+    kl_fail(err, KL_E_INVALID_INPUT, "%s: the table has no column that matches \"%.*s\"%s", f->name,
+        KL_FMT(kl_utf8_cut(name, 100)), is_decomposed ? ", whose accents are separate characters (Unicode NFD)" : "");
     kl_err_hint(err, "Use --rename NAME=COLUMN%s. The columns are: %.*s.",
         is_json(&f->layout) ? " or --skip-column NAME" : ", --skip-column NAME or --no-header",
         KL_FMT(kl_utf8_cut(kl_buf_view(&all), 130)));

@@ -1,6 +1,7 @@
 /* Implements \copy FROM and COPY FROM STDIN in a script. The options describe the file, and nothing is inferred from
  * it. */
 #include "cli/copy/internal.h"
+#include "copy/joined.h"
 #include "sql/plan/plan.h"
 
 #include <stdlib.h>
@@ -84,42 +85,49 @@ static void apply_options(struct copying *c, struct kl_copy_reader *r) {
     r->names = &c->columns;
 }
 
-/* What the dates of one column imply. The server reads each of them with the month first. */
+/* What the dates of a file imply. The server reads each of them with the month first. */
 struct dates {
     uint64_t ambiguous_line; /* the first line with a date such as 03/02/2026, or 0 */
     uint64_t contrary_line;  /* the first line with a date such as 31/01/2026, or 0 */
+    const char *contrary_column;
 };
 
-/* Reads an input with the options of the command, and fails if a column has both kinds of dates. Stops after a sample
- * that has neither. */
-static enum kl_rc scan_dates(struct copying *c, struct kl_copy_input *in, bool has_header, struct kl_err *err) {
-    kl_autofree struct dates *columns = kl_xcalloc(c->columns.n, sizeof(*columns));
+/* Reads an input with the options of the command, and fails if it has both kinds of dates, or rows that quotes may have
+ * joined. Except in TSV, stops after a sample that has neither kind. */
+static enum kl_rc scan_rows(struct copying *c, struct kl_copy_input *in, bool has_header, struct kl_err *err) {
+    struct dates d = {0};
     __attribute__((cleanup(kl_copy_reader_deinit))) struct kl_copy_reader r;
     struct kl_copy_row row;
     struct kl_err ignored; /* the transfer reports it */
-    bool has_clue = false;
+    bool reads_all = c->how->format == KL_COPY_TSV;
     kl_copy_reader_init(&r, in, c->how->format);
     apply_options(c, &r);
-    for (; (has_clue || in->passed + in->at < KL_COPY_SAMPLE_BYTES) && kl_copy_next(&r, &row, &ignored) == KL_OK;
+    for (; (reads_all || in->passed + in->at < KL_COPY_SAMPLE_BYTES) && kl_copy_next(&r, &row, &ignored) == KL_OK;
          has_header = false) {
+        if (kl_copy_is_joined(&r, row.raw, c->columns.n, c->columns.n)) {
+            kl_fail(err, KL_E_INVALID_INPUT, "%s:%llu: " KL_COPY_JOINED, in->name, (unsigned long long)row.line);
+            kl_err_hint(err, "If they enclose one value, use FORMAT csv, DELIMITER E'\\t' and HEADER. If they are "
+                             "text, use FORMAT text and HEADER, which reads a backslash as an escape.");
+            return KL_E_INVALID_INPUT;
+        }
         for (size_t i = 0; !has_header && row.fault == NULL && i < c->columns.n; i++) {
             if (!kl_type_is_point(c->columns.all[i].type.id) || row.cells[i].kind == KL_COPY_NULL) {
                 continue;
             }
             const struct kl_copy_readings found = kl_copy_read_forms(row.cells[i].text, KL_COPY_DMY | KL_COPY_MDY);
-            struct dates *d = &columns[i];
             if (found.forms != KL_COPY_DMY && found.is_uniform) {
                 continue;
             }
-            uint64_t *line = found.is_uniform ? &d->contrary_line : &d->ambiguous_line;
+            uint64_t *line = found.is_uniform ? &d.contrary_line : &d.ambiguous_line;
+            d.contrary_column = d.contrary_line == 0 ? c->columns.all[i].name : d.contrary_column;
             *line = *line != 0 ? *line : row.line;
-            has_clue = true;
-            if (d->contrary_line != 0 && d->ambiguous_line != 0) {
+            reads_all = true;
+            if (d.contrary_line != 0 && d.ambiguous_line != 0) {
                 kl_fail(err, KL_E_INVALID_INPUT,
                     "%s:%llu: %s: this date has the day first, but the one in line %llu would be read with the month "
                     "first",
-                    in->name, (unsigned long long)d->contrary_line, c->columns.all[i].name,
-                    (unsigned long long)d->ambiguous_line);
+                    in->name, (unsigned long long)d.contrary_line, d.contrary_column,
+                    (unsigned long long)d.ambiguous_line);
                 kl_err_hint(err, "Use kalam import with --date-order dmy.");
                 return KL_E_INVALID_INPUT;
             }
@@ -128,22 +136,22 @@ static enum kl_rc scan_dates(struct copying *c, struct kl_copy_input *in, bool h
     return KL_OK;
 }
 
-/* Fails if the server would reject some dates of a column for their order, and swap the day and month of others. A
- * regular file is opened a second time. Of a pipe, only the part that arrives without a pause can be checked. */
-static enum kl_rc check_dates(struct copying *c, struct kl_err *err) {
+/* Fails if the server would reject some dates for their order and swap the day and month of others, or might join rows.
+ * A regular file is opened a second time. Of a pipe, only the part that arrives without a pause can be checked. */
+static enum kl_rc check_rows(struct copying *c, struct kl_err *err) {
     const struct kl_copy_options *o = c->transfer.options;
     struct kl_copy_input *in = &c->file.in, buffered;
     bool has_dates = false;
     for (size_t i = 0; i < c->columns.n; i++) {
         has_dates |= kl_type_is_point(c->columns.all[i].type.id);
     }
-    if (!has_dates) {
+    if (!has_dates && c->how->format != KL_COPY_TSV) {
         return KL_OK;
     }
     if (c->file.size >= 0 && strcmp(o->file, "-") != 0) {
         __attribute__((cleanup(kl_copy__close))) struct kl_copy_file again;
         KL_TRY(kl_copy__open(o->file, o->encoding, &again, err));
-        return scan_dates(c, &again.in, c->how->header > KL_HEADER_NO, err);
+        return scan_rows(c, &again.in, c->how->header > KL_HEADER_NO, err);
     }
     while (!in->ended && in->len - in->at < KL_COPY_SAMPLE_BYTES && !kl_copy__is_paused(&c->file)) {
         enum kl_rc rc = kl_copy_more(in, err);
@@ -151,7 +159,7 @@ static enum kl_rc check_dates(struct copying *c, struct kl_err *err) {
     }
     kl_copy_open_text(kl_slice(in->data + in->at, in->len - in->at), in->name, in->line, &buffered);
     buffered.ended = in->ended;
-    return scan_dates(c, &buffered, false, err);
+    return scan_rows(c, &buffered, false, err);
 }
 
 static void put_option(struct kl_buf *out, const char *name, struct kl_slice value) {
@@ -173,7 +181,7 @@ static enum kl_rc run(struct copying *c, const struct kl_copy_inline *rows, stru
     }
     apply_options(c, &c->reader);
     KL_TRY(how->header > KL_HEADER_NO ? read_header(c, err) : KL_OK);
-    KL_TRY(check_dates(c, err));
+    KL_TRY(check_rows(c, err));
 
     kl_buf_printf(&c->options, "FORMAT %s", kl_copy_format_name(how->format));
     if (how->format != KL_COPY_JSON && how->format != KL_COPY_JSONL) {

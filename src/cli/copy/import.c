@@ -71,13 +71,23 @@ static enum kl_rc open_parquet(struct source *s, const char *path, struct kl_err
     return kl_copy__parquet_open(&s->parquet, err);
 }
 
-/* Assigns the fields of a surveyed Parquet file to their columns. */
+/* Assigns the fields of a surveyed Parquet file to their columns. Fails if the table needs an index of pandas that the
+ * file does not store as a column. */
 static enum kl_rc assign_fields(const struct import *m, struct source *s, struct kl_err *err) {
-    const char *roles = s->surveyed.layout.fields;
+    const char *roles = s->surveyed.layout.fields, *index = s->parquet.index_name;
+    const size_t at = index != NULL ? kl_copy_match_column(&m->survey.index, kl_slice_str(index), SIZE_MAX) : SIZE_MAX;
+    bool lacks_index = index != NULL && (at != SIZE_MAX || m->survey.table == NULL);
     for (size_t i = 0, n = 0; i < s->parquet.columns.n; i++) {
         if (roles == NULL || roles[i] == KL_COPY_FIELD_COLUMN) {
+            lacks_index &= s->surveyed.targets[n] != at;
             KL_TRY(kl_copy__parquet_assign(&s->parquet, i, &m->survey.columns.all[s->surveyed.targets[n++]], err));
         }
+    }
+    if (lacks_index) {
+        kl_fail(err, KL_E_INVALID_INPUT, "%s: pandas has stored the index \"%s\" as a range, not as a column",
+            s->parquet.name, index);
+        kl_err_hint(err, "Write the file with reset_index().to_parquet(), or omit the index with index=False.");
+        return KL_E_INVALID_INPUT;
     }
     return KL_OK;
 }

@@ -55,6 +55,7 @@ struct kl_copy_parquet {
     int spool_fd;                         /* temporary copy of the data from a pipe or URL; -1 if there is none */
     struct kl_copy_columns columns;       /* the file's columns */
     struct kl_copy_parquet_field *fields; /* one for each column */
+    char *index_name;                     /* a named index of pandas that is not among the columns, or NULL */
 };
 /* Reads the columns of the file. The caller must call kl_copy__parquet_close, even after a failure. */
 enum kl_rc kl_copy__parquet_open(struct kl_copy_parquet *p, struct kl_err *err);

@@ -1,6 +1,7 @@
 /* Reads and writes Parquet files with DuckDB, whose library is loaded on first use. DuckDB can access only the
  * directory that contains the file. Values are passed on as strings, which the types of their columns parse, so the
  * string depends on both types. */
+#include "base/json.h"
 #include "cli/copy/internal.h"
 #include "duckdb/api.h"
 #include "types/array.h"
@@ -132,10 +133,25 @@ static enum kl_rc apply_schema(struct kl_sink *base, const struct kl_val *vals, 
     return KL_OK;
 }
 
+/* Reads the metadata of pandas, which stores an index of evenly spaced integers only there. */
+static enum kl_rc find_index(struct kl_sink *base, const struct kl_val *vals, struct kl_err *err) {
+    struct kl_copy_parquet *p = ((struct reading *)base)->described;
+    struct kl_arena arena;
+    kl_arena_init(&arena, MEMORY_BYTES);
+    const struct kl_slice all = kl_json_member(vals[0].null ? KL_S("") : kl_val_slice(&vals[0]), KL_S("index_columns"));
+    const struct kl_slice name = kl_json_text(kl_json_element(all, 0), "name", &arena);
+    if (name.len > 0 && kl_copy_find_column(&p->columns, name, 0) == SIZE_MAX) {
+        p->index_name = kl_xprintf("%.*s", KL_FMT(kl_utf8_cut(name, 100)));
+    }
+    kl_arena_deinit(&arena);
+    return KL_OK;
+}
+
 enum kl_rc kl_copy__parquet_open(struct kl_copy_parquet *p, struct kl_err *err) {
     struct file f;
     struct reading columns = {.base = {add_columns, ignore_row, end, message}, .described = p};
     struct reading schema = {.base = {ignore_begin, apply_schema, end, message}, .described = p};
+    struct reading index = {.base = {ignore_begin, find_index, end, message}, .described = p};
     enum kl_rc rc = open_descriptor(p, &f, err);
     if (rc == KL_OK) {
         kl_autofree char *literal = kl_xprintf("'%s'", f.path);
@@ -147,6 +163,9 @@ enum kl_rc kl_copy__parquet_open(struct kl_copy_parquet *p, struct kl_err *err) 
     if (rc == KL_OK) {
         rc = query(&f, "SELECT value FROM parquet_kv_metadata", " WHERE key = 'ARROW:schema' LIMIT 1", &schema, err);
     }
+    if (rc == KL_OK) {
+        rc = query(&f, "SELECT value FROM parquet_kv_metadata", " WHERE key = 'pandas' LIMIT 1", &index, err);
+    }
     if (rc != KL_OK && f.fd >= 0) { /* DuckDB knows only the descriptor */
         kl_err_prefix(err, "%s", p->name);
     }
@@ -157,6 +176,7 @@ enum kl_rc kl_copy__parquet_open(struct kl_copy_parquet *p, struct kl_err *err) 
 void kl_copy__parquet_close(struct kl_copy_parquet *p) {
     kl_copy_columns_free(&p->columns);
     free(p->fields);
+    free(p->index_name);
     if (p->spool_fd >= 0) {
         close(p->spool_fd);
     }
@@ -186,6 +206,9 @@ enum kl_rc kl_copy__parquet_assign(
     } else if (has_lists && source == KL_T_BYTES && target != KL_T_BYTES) {
         kl_fail(err, KL_E_INVALID_INPUT, "%s: column \"%.*s\" has lists of bytes, but its target is not BYTEA[]",
             p->name, KL_FMT(name));
+    } else if (has_lists && source == KL_T_UUID && target == KL_T_BYTES) {
+        kl_fail(err, KL_E_INVALID_INPUT, "%s: column \"%.*s\" has lists of UUIDs, but its target is BYTEA[]", p->name,
+            KL_FMT(name));
     } else {
         return KL_OK;
     }
@@ -205,6 +228,8 @@ static bool put_value(const struct kl_copy_parquet_field *field, struct kl_val v
         v = (struct kl_val){.type = KL_T_INTERVAL, .iv = {.us = us}};
     } else if (v.type == KL_T_BYTES && field->target == KL_T_UUID && kl_val_slice(&v).len == UUID_BYTES) {
         v = kl_val_str(KL_T_UUID, kl_val_slice(&v));
+    } else if (v.type == KL_T_UUID && field->target == KL_T_BYTES) {
+        v = kl_val_str(KL_T_BYTES, kl_val_slice(&v));
     } else if (v.type == KL_T_BYTES && field->target != KL_T_BYTES && field->target != KL_T_NULL) {
         /* Older programs store text without the annotation STRING. */
         bool is_text = kl_utf8_valid(kl_val_slice(&v));

@@ -243,6 +243,59 @@ describe('dates and times', () => {
     await check(times, births, { options, rows });
     await check(times, 'id,sent_at\n2,86400\n', { name: 'm.csv.rejected', options, rows: rows.slice(1) });
   });
+  test('a date without separators is rejected unless its order is certain', async () => {
+    const problems = [/may be a date without separators (?!.*--time-unit)/];
+    for (const value of [
+      '310126',
+      '310126 10:30',
+      '01022026',
+      '31012026',
+      '202601',
+      '202601311030',
+      '20260131103000',
+    ]) {
+      await check(times, `id,sent_at\n1,${value}\n`, { options: { 'date-order': 'dmy' }, problems });
+    }
+    await check(times, '{"id":1,"sent_at":20260131103000}', { name: 'm.jsonl', problems });
+    await check('day DATE', 'day\n260131\n', { problems: [/--date-order ymd/] });
+    await check('day DATE', 'day\n260131\n', { options: { 'date-order': 'ymd' }, rows: ['2026-01-31'] });
+    await check('day DATE', 'day\n20260131\n', { options: { 'date-order': 'dmy' }, rows: ['2026-01-31'] });
+  });
+  test('microseconds need a unit in CSV', () =>
+    check(times, 'id,sent_at\n1,1704629915250000\n', { problems: [/without a unit.*--time-unit us/] }));
+  test('a number for an interval is rejected in JSON, or if a unit is named', async () => {
+    const problems = [/^2: v: the interval 5400000 is a number without a unit/];
+    const rows = ['01:30:00'];
+    await check('v INTERVAL', '{"v":"5400000 ms"}\n{"v":5400000}\n', { name: 'm.jsonl', rows, problems });
+    await check('v INTERVAL', 'v\n5400000\n01:30\n', { options: { 'time-unit': 'ms' }, rows, problems });
+    await check('v INTERVAL[]', '\n{"v":[5400000]}\n', { name: 'm.jsonl', problems });
+  });
+  test('the elements of an array are read like single values', async () => {
+    const name = 'm.jsonl';
+    const options = { 'date-order': 'dmy' };
+    await check(
+      'd DATE[], t TIMESTAMPTZ[], o TEXT[], n TIMESTAMP[], j JSON[]',
+      '{"d":["03/02/2026",null],"t":["2026-01-31 10:00 UTC+3",{"$date":0}],"o":[{"$oid":"65a1"},"$"],' +
+        '"n":[1704629915000000],"j":[{"$oid":1}]}',
+      {
+        name,
+        options,
+        rows: [
+          '{2026-02-03,NULL}|{"2026-01-31 07:00:00+00","1970-01-01 00:00:00+00"}|{65a1,$}|' +
+            '{"2024-01-07 12:18:35"}|{"{\\"$oid\\":1}"}',
+        ],
+      },
+    );
+    await check('d DATE[]', 'd\n{03/02/2026}\n', { options, rows: ['{2026-02-03}'] });
+    await check('d DATE[]', 'd\n{310126}\n', { options, problems: [/without separators/] });
+    await check('d DATE[]', '{"d":[46053]}', { name, options: { 'time-unit': 'excel' }, rows: ['{2026-01-31}'] });
+    await check('d DATE[]', '{"d":["03/02/2026"]}', { name, problems: [/--date-order/] });
+  });
+  test('an offset after another abbreviation must agree with it', () =>
+    check('at TIMESTAMPTZ', 'at\n2026-01-31 10:00 EST-05:00\n31-Jan-2026 16:00 CET+01:00\n2026-01-31 10:00 EST+5\n', {
+      rows: ['2026-01-31 15:00:00+00', '2026-01-31 15:00:00+00'],
+      problems: [/^4: at: the zone and the offset/],
+    }));
   test('an offset after UTC or GMT has the sign of ISO 8601', async () => {
     const values = [
       '23.12.2025 14:05:00 UTC+03:00',
@@ -316,6 +369,8 @@ describe('column names', () => {
     await check('id TEXT', '{"_id":"x","id":"m1"}', { ...expected, name: 'm.json' });
     await check('id TEXT', '{"id":"m1","_id":"x"}\n{"_id":"y"}', { ...expected, name: 'm.json', rows: ['m1', 'NULL'] });
   });
+  test('the error for a decomposed name explains the difference', () =>
+    check('"größe" INT', 'größe\n1\n'.normalize('NFD'), { problems: [/accents are separate characters.*--rename/] }));
   test('a long name matches its truncated column', async () => {
     const long = `${'Are you satisfied '.repeat(4)}?`;
     await check(`"${long}" INT`, `${long}\n5\n`, { rows: ['5'] });
@@ -506,7 +561,7 @@ describe('kalam import', () => {
   test('stops at a header of dates or numbers that no table confirms', async () => {
     const command = ['import', 'log.csv', 'log', '--create', 'shared', '--yes'];
     const problem = /log\.csv:1: this line may be a row[^]*--no-header[^]*--skip-lines 0/;
-    for (const first of ['2026-01-30 10:00', '30/01/2026', '2025']) {
+    for (const first of ['2026-01-30 10:00', '30/01/2026', '2025', '31 Jan 2026', '"Jan 31, 2026"']) {
       writeFileSync(path('log.csv'), `name,${first}\nAnn,5\n`);
       assert.match(kalam(...command).err, problem);
     }
@@ -569,4 +624,20 @@ test('\\copy writes nothing if it would swap the day and month of some dates', a
   writeFileSync(path('c.csv'), 'day\n03/02/2026\n01/31/2026\n');
   assert.equal(kalam('-c', `\\copy ${table} FROM 'c.csv'`).err, '');
   assert.deepEqual(await linesOf(table), ['2026-01-31', '2026-03-02']);
+});
+
+test('\\copy compares the dates of all columns', async () => {
+  const table = await create('a DATE, b DATE');
+  writeFileSync(path('c.csv'), 'a,b\n31/01/2026,\n,04/02/2026\n');
+  assert.match(kalam('-c', `\\copy ${table} FROM 'c.csv'`).err, /:2: a: this date has the day first.* line 3/);
+  assert.deepEqual(await linesOf(table), []);
+});
+
+test('\\copy stops at quotes that may join the rows of a TSV file, unless the format is CSV', async () => {
+  const table = await create(messages);
+  writeFileSync(path('c.tsv'), 'id\tbody\n0\tHi\n1\t"Never give up\n2\t27"\n');
+  assert.match(kalam('-c', `\\copy ${table} FROM 'c.tsv'`).err, /:3: each line of a quoted field[^]*FORMAT csv/);
+  assert.deepEqual(await linesOf(table), []);
+  assert.equal(kalam('-c', `\\copy ${table} FROM 'c.tsv' (FORMAT csv, DELIMITER E'\\t', HEADER)`).err, '');
+  assert.deepEqual(await linesOf(table), ['0|Hi', '1|Never give up\n2\t27']);
 });

@@ -1,5 +1,5 @@
-// Tests that `kalam import` keeps the meaning of the values in Parquet files from other programs. Each file in
-// exports/parquet has one row, which pandas 3.1, Polars 2.2 or pyarrow 27 wrote with its default options.
+// Tests that `kalam import` keeps the meaning of the values in Parquet files from other programs. The files in
+// exports/parquet were written by pandas 3.1, Polars 2.2 or pyarrow 27 with their default options.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -67,4 +67,21 @@ test('a path is neither a pattern nor a source of values', async () => {
 
   writeFileSync(join(server.dir, 'cut.parquet'), readFileSync(sample('pandas')).subarray(0, 500));
   assert.match(kalam(1, 'import', 'cut.parquet', 'notes'), /cut\.parquet/);
+});
+
+test('an index that pandas stores as a range stops the import, unless the table has no column for it', async () => {
+  const file = sample('pandas_index'); // set_index('id') with the ids 10 to 12
+  const problem = /the index "id" as a range[^]*reset_index\(\)/;
+  await server.root().all('CREATE SHARED TABLE keyed (id SERIAL, v TEXT); CREATE SHARED TABLE unkeyed (v TEXT)');
+  assert.match(kalam(1, 'import', file, 'indexed', '--create', 'shared', '--yes'), problem);
+  assert.match(kalam(1, 'import', file, 'keyed'), problem);
+  kalam(0, 'import', file, 'unkeyed');
+  kalam(0, 'import', file, 'keyed (v)');
+});
+
+test('a UUID has 16 bytes in a BYTEA column', async () => {
+  await server.root().all('CREATE SHARED TABLE uuids (id INT, v BYTEA)');
+  kalam(0, 'export', "SELECT 1 AS id, '941bef1b-268a-412f-81b8-abecff3497e7'::uuid AS v", 'uuid.parquet');
+  kalam(0, 'import', 'uuid.parquet', 'uuids');
+  assert.equal(await server.root().value("SELECT encode(v, 'hex') FROM uuids"), '941bef1b268a412f81b8abecff3497e7');
 });
