@@ -100,9 +100,9 @@ static void observe_time(struct kl_copy_evidence *e, const struct kl_copy_source
         (kl_slice_eq_str(cell->text, "0") || kl_copy_read_forms(cell->text, KL_COPY_NUMBER_FORMS).forms == 0)) {
         return;
     }
-    bool is_plausible = kl_copy__check_unit(&f->layout, type, unit, cell, &err) == KL_OK;
-    e->has_time |= is_plausible || (e->unit != 0 && strstr(f->name, ".rejected") != NULL); /* it may have no others */
-    e->needs_unit = e->needs_unit || kl_copy__check_unit(&f->layout, type, 0, cell, &err) != KL_OK;
+    bool is_plausible = kl_copy__check_unit(&f->layout, type, unit, e->unit != 0, cell, &err) == KL_OK;
+    e->has_time |= is_plausible;
+    e->needs_unit = e->needs_unit || kl_copy__check_unit(&f->layout, type, 0, false, cell, &err) != KL_OK;
     if (!is_plausible && e->implausible.file == NULL) {
         set_example(&e->implausible, f, cell->text, line);
         e->is_json_number = is_json_value(f, cell);
@@ -180,7 +180,7 @@ static enum kl_rc decide_form(struct kl_copy_survey *s, size_t i, unsigned decid
             e->is_json_number ? KL_COPY_PLAIN : KL_COPY_QUOTED, kl_slice_str(e->implausible.text)};
         const struct kl_copy_layout l = {.format = KL_COPY_JSON, .form = s->options->form};
         /* This value has failed the check before, so the call only sets the error. */
-        (void)kl_copy__check_unit(&l, column->type, unit_of(e, s->options), &cell, err);
+        (void)kl_copy__check_unit(&l, column->type, unit_of(e, s->options), e->unit != 0, &cell, err);
         return locate(&e->implausible, column, err);
     }
     e->form = prescribed_form(s, column, family);

@@ -12,6 +12,7 @@
 #define EXCEL_DAYS_TO_1970 25569
 #define DAY_US 86400e6L
 #define DAYS_TO_YEAR_1 (-719162) /* from 1970 */
+#define DAYS_TO_YEAR_2200 84006
 #define DAYS_TO_YEAR_10000 2932897
 
 static size_t count_digits(struct kl_slice s) {
@@ -259,7 +260,19 @@ static long double to_microseconds(long double n, unsigned unit) {
 
 static bool is_in_range(long double us) { return us >= DAYS_TO_YEAR_1 * DAY_US && us < DAYS_TO_YEAR_10000 * DAY_US; }
 
-enum kl_rc kl_copy__check_unit(const struct kl_copy_layout *l, struct kl_type type, unsigned unit,
+/* A unit that is too small moves every time close to 1970, and one that is too large moves it far ahead. A column with
+ * its own unit can have such times: a date of birth, which is a midnight in some zone, or a marker such as 9999. */
+static bool is_plausible(long double us, unsigned unit, bool is_named) {
+    if (us == 0 || unit >= KL_COPY_DAYS) {
+        return is_in_range(us);
+    }
+    if (fabsl(us) < 365 * DAY_US) {
+        return is_named && fmodl(us, DAY_US / 96) == 0;
+    }
+    return is_in_range(us) && (is_named || us < DAYS_TO_YEAR_2200 * DAY_US);
+}
+
+enum kl_rc kl_copy__check_unit(const struct kl_copy_layout *l, struct kl_type type, unsigned unit, bool is_named,
     const struct kl_copy_cell *cell, struct kl_err *err) {
     static const struct {
         long double below;
@@ -274,9 +287,8 @@ enum kl_rc kl_copy__check_unit(const struct kl_copy_layout *l, struct kl_type ty
         return KL_OK;
     }
 
-    /* A unit that is too small moves every time close to 1970, and one that is too large moves it out of range. */
     const long double us = to_microseconds(n, unit);
-    if (unit != 0 && is_in_range(us) && (n == 0 || unit >= KL_COPY_DAYS || fabsl(us) >= 365 * DAY_US)) {
+    if (unit != 0 && is_plausible(us, unit, is_named)) {
         return KL_OK;
     }
     bool needs_unit = !is_own_number(l, type.id, cell, &v.i) &&
@@ -289,7 +301,8 @@ enum kl_rc kl_copy__check_unit(const struct kl_copy_layout *l, struct kl_type ty
     while (i + 1 < KL_LEN(likely) && fabsl(n) >= likely[i].below) {
         i++;
     }
-    const char *problem = is_in_range(us) ? "is within a year of 1970 in its unit" : "is out of range for its unit";
+    const char *problem =
+        fabsl(us) < 365 * DAY_US ? "is within a year of 1970 in its unit" : "is out of range for its unit";
     kl_fail_state(err, KL_E_TYPE, unit == 0 ? KL_STATE_INVALID_DATETIME_FORMAT : KL_STATE_DATETIME_FIELD_OVERFLOW,
         "the time %.*s %s", KL_FMT(kl_utf8_cut(cell->text, 40)), unit == 0 ? "is a number without a unit" : problem);
     if (needs_unit) {
@@ -393,11 +406,9 @@ static enum kl_rc put_point(const struct kl_copy_layout *l, struct kl_type type,
         return put_in_form(l, type.id, form & KL_COPY_DATE_FORMS, cell->text, out, err);
     }
 
-    /* A column with its own unit can have times around 1970, such as dates of birth, if a sample has confirmed it. */
     unsigned unit = (form & KL_COPY_UNITS ? form : l->form) & KL_COPY_UNITS & ~KL_COPY_NO_UNIT;
     const long double us = to_microseconds(n, unit);
-    bool is_confirmed = (form & unit) && l->format != KL_COPY_PARQUET;
-    KL_TRY(is_confirmed && is_in_range(us) ? KL_OK : kl_copy__check_unit(l, type, unit, cell, err));
+    KL_TRY(kl_copy__check_unit(l, type, unit, (form & unit) != 0, cell, err));
     if (unit != 0 || is_own_number(l, type.id, cell, &own)) {
         const struct kl_val v = unit != 0 ? kl_val_int(KL_T_TIMESTAMP, (int64_t)us) : kl_val_int(type.id, own);
         kl_val_to_text(&v, out);

@@ -76,8 +76,9 @@ bool kl_copy__implies_point(const struct kl_copy_layout *l, uint8_t type, struct
 /* Fails with the error for a value that has several readings in `forms`. */
 kl_failure kl_copy__fail_ambiguous(struct kl_slice text, unsigned forms, struct kl_err *err);
 /* Fails if a value for a date or timestamp is a number that is not a plausible time in `unit`, which may be 0.
- * Without a unit, also fails for most dates without separators. */
-enum kl_rc kl_copy__check_unit(const struct kl_copy_layout *l, struct kl_type type, unsigned unit,
+ * More times are plausible if the option has named the column. Without a unit, also fails for most dates without
+ * separators. */
+enum kl_rc kl_copy__check_unit(const struct kl_copy_layout *l, struct kl_type type, unsigned unit, bool is_named,
     const struct kl_copy_cell *cell, struct kl_err *err);
 /* Rewrites a cell so that the parser of its type accepts it. `form` is its column's entry of kl_copy_import.forms.
  * Fails if the value is ambiguous, or has another form. */

@@ -81,6 +81,11 @@ enum kl_rc kl_copy__replace_invalid(struct kl_copy_reader *r, bool is_json, stru
     return copied == 0 || text->ptr != NULL ? KL_OK : kl_fail_memory(err);
 }
 
+static bool is_number_wrapper(struct kl_slice key) {
+    return kl_json_string_is(key, KL_S("$numberInt")) || kl_json_string_is(key, KL_S("$numberLong")) ||
+           kl_json_string_is(key, KL_S("$numberDouble")) || kl_json_string_is(key, KL_S("$numberDecimal"));
+}
+
 /* Returns the value within a wrapper of MongoDB's Extended JSON, such as {"$oid":"…"}, or else `value` itself. */
 static struct kl_slice unwrap(struct kl_slice value, struct kl_arena *arena, int depth) {
     struct kl_json_walk w;
@@ -89,7 +94,7 @@ static struct kl_slice unwrap(struct kl_slice value, struct kl_arena *arena, int
         kl_json_next(&w, &key, &(struct kl_slice){0})) {
         return value;
     }
-    if (kl_slice_starts_with(key, KL_S("\"$number")) && kl_json_kind(inner) == KL_JSON_STRING) {
+    if (is_number_wrapper(key) && kl_json_kind(inner) == KL_JSON_STRING) {
         const struct kl_slice digits = kl_slice(inner.ptr + 1, inner.len - 2);
         return kl_json_kind(digits) == KL_JSON_NUMBER && kl_json_valid(digits) ? digits : inner; /* such as "NaN" */
     }

@@ -75,7 +75,7 @@ test('each column gets its own time unit, and invalid characters are replaced on
   await dialog.getByRole('switch', { name: '--replace-invalid' }).click();
   await dialog.getByRole('cell', { name: 'a\uFFFDb' }).waitFor();
   await submit.click();
-  await dialog.getByText('1 row imported').waitFor();
+  await dialog.waitFor({ state: 'hidden' });
   assert.deepEqual(await rowsOf('SELECT sent::text, seen::text, body FROM i.units'), [
     ['2026-01-31 00:00:00', '2026-01-31 00:00:01', 'a\uFFFDb'],
   ]);
@@ -133,7 +133,7 @@ test('JSON goes to the partition of the displayed user', { list: 'test-long' }, 
   await dialog.getByLabel('--array').fill('messages');
   await dialog.getByLabel('--rename').fill('ts=at\n');
   await dialog.getByLabel('--skip-column').fill('extra');
-  await dialog.getByLabel('--time-unit').fill('s');
+  await dialog.getByLabel('--time-unit').fill('at=s');
   await dialog.getByRole('switch', { name: '--skip-existing' }).click();
   await dialog.getByText('The rows will belong to uma.').waitFor();
   await dialog.getByRole('switch', { name: '--history' }).click();

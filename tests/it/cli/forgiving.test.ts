@@ -242,6 +242,12 @@ describe('dates and times', () => {
     const options = { 'time-unit': 'sent_at=s' };
     await check(times, births, { options, rows });
     await check(times, 'id,sent_at\n2,86400\n', { name: 'm.csv.rejected', options, rows: rows.slice(1) });
+
+    const mixed = { options: { 'time-unit': 'sent_at=ms' }, rows: rows.slice(0, 1), problems: [/^3: .*1970/] };
+    await check(times, 'id,sent_at\n1,631152000000\n2,1767583930\n', mixed);
+    const problems = [/:2: sent_at: .*out of range/];
+    await check(times, 'id,sent_at\n1,20260131103000\n', { options: { 'time-unit': 'ms' }, problems });
+    await check(times, 'id,sent_at\n1,253402214400\n', { options, rows: ['1|9999-12-31 00:00:00'] });
   });
   test('a date without separators is rejected unless its order is certain', async () => {
     const problems = [/may be a date without separators (?!.*--time-unit)/];
@@ -413,6 +419,8 @@ describe('JSON', () => {
         "n":{"$numberLong":"9007199254740993"},"d":{"$numberDecimal":"1.234"},"j":{"$oid":"1"}}`,
       { name, rows: ['65a1|2026-01-31 10:00:00+00|1969-12-31 23:59:58.5+00|9007199254740993|1.234|{"$oid":"1"}'] },
     ));
+  test('a key that only resembles a wrapper stays', () =>
+    check('v TEXT', '{"v":{"$numberOfItems":"3"}}', { name, rows: ['{"$numberOfItems":"3"}'] }));
   test('an option replaces the characters that text cannot contain', async () => {
     const columns = 'body TEXT, j JSONB';
     const options = { 'replace-invalid': 'true' };
