@@ -4,6 +4,7 @@
  * the scan. Runs in the query pool. */
 #include "system/system_partitions.h"
 #include "catalog/system_ids.h"
+#include "kv/advance.h"
 
 #include <stdlib.h>
 
@@ -11,15 +12,15 @@ struct partition_scan {
     struct kl_source source;
     struct kl__sys row;
     struct kl_arena arena; /* strings of the current row */
-    kl__sys_partition *put_row;
     struct kl_snapshot *snap;
-    struct kl_iter *tiers[2]; /* each is positioned at its first partition that has not been visited */
+    /* The segments and, for system.user_stats, the hot rows. Each is at its first partition that was not visited. */
+    struct kl_iter *tiers[2];
     size_t n_tiers, n_slots;
     int16_t slots[];
 };
 
-/* Sets *ret to the key prefix of the first partition of any tier, and moves past it. Returns KL_E_END at the end. */
-static enum kl_rc next_partition(struct partition_scan *s, struct kl_key *ret, struct kl_err *err) {
+/* Sets *ret to the key prefix of the first partition of any tier. Returns KL_E_END at the end. */
+static enum kl_rc next_partition(const struct partition_scan *s, struct kl_key *ret, struct kl_err *err) {
     struct kl_slice first = KL_SLICE_NONE, rest;
     struct kl_scope scope;
     uint32_t table;
@@ -38,14 +39,6 @@ static enum kl_rc next_partition(struct partition_scan *s, struct kl_key *ret, s
     }
 
     kl_key_partition(ret, &scope, table);
-    struct kl_key after = *ret;
-    bool has_successor = kl_key_next_prefix(&after);
-    KL_ASSERT(has_successor);
-    for (size_t i = 0; i < s->n_tiers; i++) {
-        if (kl_iter_valid(s->tiers[i]) && kl_slice_starts_with(kl_iter_key(s->tiers[i]), kl_key_view(ret))) {
-            kl_iter_seek(s->tiers[i], kl_key_view(&after));
-        }
-    }
     return KL_OK;
 }
 
@@ -63,9 +56,15 @@ static enum kl_rc partitions_next(struct kl_source *source, struct kl_val *row, 
         KL_TRY(kl_key_parse(kl_key_view(&key), &scope, &id, &rest));
         struct kl_table *t = kl_cat_table_by_id(s->row.cat, id);
         if (t != NULL) {
-            KL_TRY(s->put_row(&s->row, t, &scope, err));
+            KL_TRY(s->tiers[1] != NULL ? kl__sys_user_stats_row(&s->row, t, &scope, s->tiers[1], err)
+                                       : kl__sys_manifest_row(&s->row, t, &scope, err));
         }
         KL_TRY_ALLOC(!s->row.failed, err);
+
+        KL_MUST(kl_key_next_prefix(&key));
+        for (size_t i = 0; i < s->n_tiers; i++) {
+            kl_iter_advance(s->tiers[i], kl_key_view(&key));
+        }
     }
     KL_ASSERT(s->row.n == 1 && s->row.at == 0);
     for (size_t i = 0; i < s->n_slots; i++) {
@@ -87,8 +86,8 @@ static void partitions_close(struct kl_source *source) {
 }
 
 static void add_tier(struct partition_scan *s, enum kl_cf cf) {
-    struct kl_iter *it =
-        kl_iter_new(s->row.engine->options.store, &(struct kl_iter_options){.cf = cf, .snap = s->snap});
+    struct kl_iter *it = kl_iter_new(
+        s->row.engine->options.store, &(struct kl_iter_options){.cf = cf, .snap = s->snap, .reads_once = true});
     kl_iter_seek_first(it);
     s->tiers[s->n_tiers++] = it;
 }
@@ -113,10 +112,8 @@ struct kl_source *kl__sys_open_partitions(const struct kl__sys *r, const struct 
 
     s->snap = kl_snapshot_take(r->engine->options.store);
     add_tier(s, KL_CF_SEG);
-    s->put_row = kl__sys_manifest_row;
     if (table == KL_SYS_USER_STATS) {
         add_tier(s, KL_CF_ROW);
-        s->put_row = kl__sys_user_stats_row;
     }
     return &s->source;
 }

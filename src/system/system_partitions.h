@@ -8,9 +8,12 @@
 bool kl__sys_has_many_users(const struct kl__sys *r);
 /* Opens a source that builds one row at a time and owns r->cat. Returns NULL if the scan does not need one. */
 struct kl_source *kl__sys_open_partitions(const struct kl__sys *r, const struct kl_scan *scan);
-/* Appends the row for a partition, or nothing if the partition is not shown. */
-typedef enum kl_rc kl__sys_partition(
+/* Appends the row of system.manifest for a partition, or nothing if the partition is not shown. */
+enum kl_rc kl__sys_manifest_row(
     struct kl__sys *r, struct kl_table *t, const struct kl_scope *scope, struct kl_err *err);
-kl__sys_partition kl__sys_user_stats_row, kl__sys_manifest_row;
+/* Does the same for system.user_stats. `rows` is NULL, or an iterator over hot rows that has not passed the partition,
+ * and that the function advances. */
+enum kl_rc kl__sys_user_stats_row(
+    struct kl__sys *r, struct kl_table *t, const struct kl_scope *scope, struct kl_iter *rows, struct kl_err *err);
 
 #endif

@@ -16,6 +16,7 @@
  * Runs in the query pool. Only one thread refreshes the cache at a time. Other threads use the previous result, or wait
  * if there is none yet. */
 #include "auth/directory.h"
+#include "kv/advance.h"
 #include "storage/scan/tiers.h"
 #include "system/state.h"
 #include "system/system_partitions.h"
@@ -100,20 +101,25 @@ void kl__size_cache_free(struct kl__size_cache *s) {
 /* ---- one partition ---- */
 
 /* Counts a partition's hot rows until SAMPLE_BYTES on disk have been read, and extrapolates the remainder into
- * ret->estimated. */
-static enum kl_rc measure_hot(const struct kl__partition *p, struct size *ret, struct kl_err *err) {
+ * ret->estimated. `rows` is the iterator of a pass through all partitions, or NULL. */
+static enum kl_rc measure_hot(
+    const struct kl__partition *p, struct kl_iter *rows, struct size *ret, struct kl_err *err) {
     struct kl_kv *store = p->engine->options.store;
     struct kl_key first, end;
-    int64_t watermark;
+    int64_t watermark = 0;
     uint64_t raw = 0, sampled = 0, rest = 0;
-    KL_TRY(kl__watermark(p, &watermark, err));
+    KL_TRY(kl__may_have_segments(p->engine, p->table->id) ? kl__watermark(p, &watermark, err) : KL_OK);
     /* skip the hot rows up to the watermark (the last archived _seq), because they are copies of archived rows */
     kl_key_row(&first, &p->scope, p->table->id, watermark + 1);
     kl_key_row(&end, &p->scope, p->table->id, INT64_MAX);
-    struct kl_iter *it = kl__partition_iter(p, KL_CF_ROW);
-    for (kl_iter_seek(it, kl_key_view(&first)); rest == 0 && kl_iter_valid(it); kl_iter_next(it)) {
+    kl_auto_iter *own = rows == NULL ? kl__partition_iter(p, KL_CF_ROW) : NULL;
+    struct kl_iter *it = rows != NULL ? rows : own;
+    for (kl_iter_advance(it, kl_key_view(&first)); rest == 0 && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_row_head head;
         struct kl_slice key = kl_iter_key(it), value = kl_iter_value(it);
+        if (kl_slice_cmp(key, kl_key_view(&end)) > 0) {
+            break;
+        }
         raw += key.len + value.len;
         ret->rows += kl_row_head(value, kl_key_row_seq(key), &head) == KL_OK && !head.tombstone;
         if (++ret->seen % STEP == 0) {
@@ -123,7 +129,7 @@ static enum kl_rc measure_hot(const struct kl__partition *p, struct size *ret, s
     }
     ret->estimated = rest > 0 ? (double)ret->rows * (double)rest / (double)sampled : 0;
     ret->hot_bytes = rest > 0 ? sampled + rest : raw;
-    return kl_iter_end(it, KL_OK, err);
+    return kl_iter_status(it, err);
 }
 
 /* Adds the number and size of a partition's uploaded files to *ret. */
@@ -146,14 +152,14 @@ static enum kl_rc measure_uploads(const struct kl__partition *p, struct size *re
 }
 
 /* Measures a partition's hot rows, uploaded files and archived rows. */
-static enum kl_rc measure(
-    struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, struct size *ret, struct kl_err *err) {
+static enum kl_rc measure(struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, struct kl_iter *rows,
+    struct size *ret, struct kl_err *err) {
     const struct kl__partition p = {.engine = e, .table = t, .scope = *scope};
     struct kl_segment *list;
     struct kl_arena arena;
     size_t n = 0;
     *ret = (struct size){.table = t->id};
-    KL_TRY(measure_hot(&p, ret, err));
+    KL_TRY(measure_hot(&p, rows, ret, err));
     KL_TRY(measure_uploads(&p, ret, err));
     if (!kl__may_have_segments(e, t->id)) {
         return KL_OK;
@@ -174,7 +180,7 @@ enum kl_rc kl__partition_measure(
     struct kl_engine *e, struct kl_table *t, struct kl_slice user, struct kl__partition_size *ret, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
     struct size s;
-    KL_TRY(measure(e, t, &scope, &s, err));
+    KL_TRY(measure(e, t, &scope, NULL, &s, err));
     *ret = (struct kl__partition_size){
         s.rows - s.cold_rows + (uint64_t)s.estimated, s.cold_rows, s.hot_bytes, s.cold_bytes};
     return KL_OK;
@@ -252,7 +258,7 @@ static enum kl_rc add_sample(struct refresh_state *x, struct kl_err *err) {
         if (x->engine->stopping) {
             return kl_fail(err, KL_E_CANCELLED, "the server is stopping");
         }
-        KL_TRY(measure(x->engine, x->table, &scope, &one, err));
+        KL_TRY(measure(x->engine, x->table, &scope, NULL, &one, err));
         if (!is_empty(&one)) {
             add_size(t, &one);
         }
@@ -272,7 +278,7 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
     if (x->engine->stopping) {
         return kl_fail(err, KL_E_CANCELLED, "the server is stopping");
     }
-    KL_TRY(measure(x->engine, x->table, scope, &one, err));
+    KL_TRY(measure(x->engine, x->table, scope, NULL, &one, err));
     add_size(t, &one);
     if (scope->user.len > 0) {
         one.user = kl_xprintf("%.*s", KL_FMT(scope->user));
@@ -423,12 +429,12 @@ enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
 }
 
 enum kl_rc kl__sys_user_stats_row(
-    struct kl__sys *r, struct kl_table *t, const struct kl_scope *scope, struct kl_err *err) {
+    struct kl__sys *r, struct kl_table *t, const struct kl_scope *scope, struct kl_iter *rows, struct kl_err *err) {
     struct size own;
     if (t->type != KL_TABLE_USER) {
         return KL_OK;
     }
-    KL_TRY(measure(r->engine, t, scope, &own, err));
+    KL_TRY(measure(r->engine, t, scope, rows, &own, err));
     own.rows += (uint64_t)own.estimated;
     if (!is_empty(&own)) {
         kl__sys_copy(r, KL_T_TEXT, scope->user);
@@ -444,7 +450,7 @@ static enum kl_rc put_partitions(struct kl__sys *r, struct kl_slice user, struct
         struct kl_table *t = kl_cat_table_at(r->cat, i);
         if (t->type == KL_TABLE_USER && kl_auth_may_query(r->session, t)) {
             const struct kl_scope scope = kl_table_scope(t, user, r->engine->user_shards);
-            KL_TRY(kl__sys_user_stats_row(r, t, &scope, err));
+            KL_TRY(kl__sys_user_stats_row(r, t, &scope, NULL, err));
         }
     }
     return kl__sys_rc(r);

@@ -45,6 +45,13 @@ test('an empty USER table does not cost a pass through the users', async () => {
   }
 });
 
+test('system.user_stats reads each row once', async () => {
+  const query = `SELECT count(*)::int, sum(rows)::int FROM system.user_stats WHERE table_name = 'notes' AND rows > 0`;
+  assert.deepEqual(await root.rows(query), [[USERS, USERS * ROWS]]);
+  const keys = await keysOf(query);
+  assert.ok(keys < USERS * (ROWS + 1), `${keys} keys`);
+});
+
 test('a table with a single row is not mistaken for an empty one', async () => {
   await root.ok('CREATE USER TABLE rare (id INT PRIMARY KEY, n INT)');
   for (const isInFile of [false, true]) {
