@@ -174,6 +174,7 @@ async function database(users: number): Promise<string> {
 async function measure(jobs: Job[], users: number): Promise<number[]> {
   const [dir, clock] = [makeTempDir(), adjustableClock()];
   cpSync(await database(users), join(dir, 'data'), { recursive: true });
+  clock.set(2); // The checks for archiving are due an hour after the load, and must not count toward a job.
   await using server = await Server.start({ binary: options.server, config: CONFIG, dir, env: clock.env });
   const perform = async (step?: Step): Promise<void> => {
     await (typeof step === 'string' ? server.root().all(step) : step?.(server, clock));
