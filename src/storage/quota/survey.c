@@ -1,40 +1,18 @@
-/* Finds the accounts that have a storage limit or a ledger in one pass; see survey.h. A collision in the bitmap, or a
- * change of an account after the pass has begun, only leaves the lookup to kl__quota_begin. */
+/* Finds the accounts that have a storage limit in one pass; see survey.h. A collision in the bitmap, or a change of an
+ * account after the pass has begun, only leaves the lookup to kl__quota_begin. */
 #include "storage/quota/survey.h"
 
 #include "auth/api_key.h"
 #include "auth/changes.h"
-#include "kv/partitions.h"
 #include "storage/quota/ledger.h"
 #include "storage/writer/shard_map.h"
-#include "storage/writer/walk.h"
 
 #include <stdlib.h>
 
 #define FEW_USERS 256 /* their lookups may well cost less than the pass */
 #define BITS ((size_t)1 << 20)
 
-static void mark(struct kl__quota_survey *s, struct kl_slice user) {
-    const size_t bit = kl_slice_hash(user) % BITS;
-    s->limited[bit / 64] |= UINT64_C(1) << bit % 64;
-}
-
-/* Marks the users whose bytes are still counted, although their limit may have been removed. */
-static enum kl_rc read_ledgers(struct kl__quota_survey *s, struct kl_engine *e, struct kl_err *err) {
-    kl_auto_iter *it = kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .reads_once = true});
-    struct kl_partitions ledgers = {.it = it, .ids = &(uint32_t){KL_USAGE_ID}, .n_ids = 1};
-    kl__seek_shards(it, KL_SHARD_USER0, (uint16_t)(e->n_shards - 1));
-    for (enum kl_rc rc; (rc = kl_partitions_step(&ledgers, err)) != KL_E_END;) {
-        KL_TRY(kl_ignore_missing(rc));
-        if (rc == KL_OK) {
-            mark(s, ledgers.scope.user);
-            kl_partitions_leave(&ledgers);
-        }
-    }
-    return KL_OK;
-}
-
-/* Fills the bitmap from the latest state of all accounts and ledgers. */
+/* Fills the bitmap from the latest state of all accounts. */
 static enum kl_rc read_accounts(struct kl__quota_survey *s, struct kl_engine *e, struct kl_err *err) {
     const char prefix = KL_META_USER;
     s->generation = kl_tokens_generation(e->options.tokens);
@@ -47,13 +25,11 @@ static enum kl_rc read_accounts(struct kl__quota_survey *s, struct kl_engine *e,
         struct kl_user account;
         /* The lookup reports a corrupt account, if the statement needs it. */
         if (kl_user_decode(id, kl_iter_value(it), &account, NULL) != KL_OK || kl__quota_limit(e, &account) > 0) {
-            mark(s, id);
+            const size_t bit = kl_slice_hash(id) % BITS;
+            s->limited[bit / 64] |= UINT64_C(1) << bit % 64;
         }
     }
-    enum kl_rc rc = kl_iter_end(it, KL_OK, err);
-    if (rc == KL_OK) {
-        rc = read_ledgers(s, e, err);
-    }
+    const enum kl_rc rc = kl_iter_end(it, KL_OK, err);
     if (rc != KL_OK) {
         kl__quota_survey_deinit(s);
     }
@@ -76,10 +52,18 @@ enum kl_rc kl__quota_survey_user(
     const size_t bit = kl_slice_hash(user) % BITS;
     const bool may_have_limit = (s->limited[bit / 64] >> bit % 64 & 1) || kl_slice_eq(user, KL_ANON_USER) ||
                                 kl_tokens_changed_at(e->options.tokens, user) > s->generation;
-    if (!may_have_limit && kl__owns_shard(e, kl_shard_of_user(user, e->user_shards))) {
+    if (*slot == stamp || may_have_limit || !kl__owns_shard(e, kl_shard_of_user(user, e->user_shards))) {
+        return KL_OK;
+    }
+
+    struct kl__ledger own;
+    kl__ledger_init(&own, e, w->cat, user, false);
+    const enum kl_rc rc = kl__ledger_read(&own, w, err);
+    if (rc == KL_OK && own.measured_for == 0) {
         *slot = stamp;
     }
-    return KL_OK;
+    kl__ledger_deinit(&own);
+    return rc;
 }
 
 void kl__quota_survey_deinit(struct kl__quota_survey *s) {
