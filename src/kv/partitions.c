@@ -7,7 +7,7 @@
 #include "kv/key.h"
 
 /* Reading the properties of all table files costs about as much as this many steps. */
-constexpr size_t UNKNOWN_STEPS_MAX = 256;
+constexpr size_t UNKNOWN_STEPS_MAX = 64;
 
 /* Returns the position of the first id that is at least `id`, or n_ids. */
 static size_t first_at_least(const struct kl_partitions *p, uint32_t id) {

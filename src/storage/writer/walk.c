@@ -295,8 +295,9 @@ static enum kl_rc leave_shard(struct kl__walk *walk, struct kl_err *err) {
         KL_TRY(kl_iter_status(it, err));
     }
     walk->shard = KL_SHARD_SHARED;
-    walk->phase++;
-    walk->search = (struct kl_partitions_search){0};
+    if (++walk->phase == walk->n_phases || phase[1].cf != phase->cf || phase[1].id != phase->id) {
+        walk->search = (struct kl_partitions_search){0};
+    }
     return KL_OK;
 }
 
