@@ -11,6 +11,7 @@ import { createStorage, startS3, withBuckets } from '../lib/objectstores.js';
 import { storeWorkOf } from '../lib/population.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { test } from '../lib/test.js';
 
 delete process.env.KL_IT_ENCRYPT; // these tests set the keyring themselves
@@ -55,6 +56,7 @@ for (const isEncrypted of [false, true]) {
       [100, 1000],
     ] as const) {
       await addUsers(server, from, users);
+      await settle(server); // The due list reads each changed shard, which must not count toward a job.
       const path = join(dir, String(users));
       const backup = await costOf(server, `BACKUP DATABASE TO '${path}'`);
       assert.ok(backup.keys < 30 * users + 1000, `the backup visited ${backup.keys} keys`);
