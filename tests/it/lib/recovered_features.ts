@@ -268,20 +268,22 @@ export const FEATURES: Record<string, Feature> = {
       );
       await db.root.ok('GRANT USAGE ON SEQUENCE invoices TO authenticated');
       const user = await db.createUser('orders');
-      async function order(key: string, age = 0) {
+      // Only a retry states an age. An age of 0 is rounded down, so it may precede a restore that has just finished.
+      async function order(key: string, query = '') {
         const body = { sql: 'INSERT INTO orders DEFAULT VALUES' };
-        const reply = await user.post(`/v1/api/sql?key_age_s=${age}`, body, { 'idempotency-key': key });
+        const reply = await user.post(`/v1/api/sql${query}`, body, { 'idempotency-key': key });
         return (await reply.json()).error?.sqlstate ?? reply.status;
       }
       assert.equal(await order('early'), 200);
       yield backup;
       assert.equal(await order('late'), 200);
       yield recovery;
-      assert.deepEqual([await order('late', 660), await order('new'), await order('new')], ['25006', 200, 200]);
+      assert.equal(await order('late', '?key_age_s=660'), '25006');
+      assert.deepEqual([await order('new'), await order('new', '?key_age_s=0')], [200, 200]);
       assert.equal(await count(user, 'orders'), 3);
       yield hours;
       yield months;
-      assert.equal(await order('new'), 200);
+      assert.equal(await order('new', '?key_age_s=0'), 200);
       assert.equal(await count(user, 'orders'), 4);
     },
   },
