@@ -64,6 +64,7 @@ const banned: Rule[] = [
   { files: source, pattern: /\bato(i|l|ll|f)\(/, advice: 'it cannot report invalid input; use strtol' },
   { files: source, pattern: /\b(gmtime|localtime|asctime|ctime|rand)\(/, advice: 'it is not thread-safe' },
   { files: /^src\/(?!crypto\/).*\.[ch]$/, pattern: /\bHMAC\(/, advice: 'use kl_hmac_sha256' },
+  { files: /^src\/.*\.[ch]$/, pattern: /\bSHA256\(/, advice: 'use kl_sha256' },
   {
     files: /^src\/(?!base\/format).*\.[ch]$/,
     pattern: /(?<!KL_(WRITES|GATE)\(|\bstored_format [<>=!]+ )\bKL_FORMAT_(\d\w*|NEWEST)/,

@@ -14,9 +14,9 @@
 #include "auth/agent.h"
 #include "auth/expiry.h"
 #include "auth/internal.h"
+#include "crypto/sha256.h"
 
 #include <openssl/crypto.h>
-#include <openssl/sha.h>
 
 #define FORMAT 1
 #define FROM_BACKEND 128u
@@ -184,7 +184,7 @@ void kl_agent_token_issue(struct kl_agent_token *t, char ret_secret[KL_AGENT_SEC
     ret_secret[text.len] = '\0';
     memcpy(t->agent.id, ret_secret + PREFIX_BYTES, KL_AGENT_ID_BYTES);
     t->agent.id[KL_AGENT_ID_BYTES] = '\0';
-    SHA256((const unsigned char *)ret_secret, KL_AGENT_SECRET_BYTES, t->hash);
+    kl_sha256(kl_slice(ret_secret, KL_AGENT_SECRET_BYTES), t->hash);
 }
 
 /* ---- validation ---- */
@@ -234,7 +234,7 @@ enum kl_rc kl_agent_verify(
         return fail_invalid(err);
     }
     KL_TRY(rc);
-    SHA256((const unsigned char *)secret.ptr, secret.len, hash);
+    kl_sha256(secret, hash);
     if (CRYPTO_memcmp(hash, token->hash, sizeof(hash)) != 0) {
         return fail_invalid(err);
     }

@@ -8,8 +8,7 @@
  *
  * Any thread may read; only the owner of the batch may write. */
 #include "auth/internal.h"
-
-#include <openssl/sha.h>
+#include "crypto/sha256.h"
 
 #define LOCAL_PART_MAX 64
 
@@ -67,7 +66,7 @@ void kl_auth__email_digest(struct kl_slice email, char ret[KL_AUTH_EMAIL_DIGEST]
     for (size_t i = 0; i < email.len; i++) {
         folded[i] = lower(email.ptr[i]);
     }
-    SHA256((const unsigned char *)folded, email.len, digest);
+    kl_sha256(kl_slice(folded, email.len), digest);
     memcpy(ret, digest, KL_AUTH_EMAIL_DIGEST);
 }
 

@@ -1,8 +1,7 @@
 #include "auth/identity.h"
 #include "auth/internal.h"
 #include "base/json.h"
-
-#include <openssl/sha.h>
+#include "crypto/sha256.h"
 
 /* ---- in the record ---- */
 
@@ -90,7 +89,7 @@ enum kl_rc kl_user_unlink(struct kl_user *u, struct kl_identity identity, struct
 
 struct kl_slice kl_auth__identity_key(struct kl_slice element, struct kl_auth__key *k) {
     *k = (struct kl_auth__key){.data = {KL_META_EMAIL, 'i'}, .len = 2 + SHA256_DIGEST_LENGTH};
-    SHA256((const unsigned char *)element.ptr, element.len, (unsigned char *)k->data + 2);
+    kl_sha256(element, (unsigned char *)k->data + 2);
     return kl_auth__key_view(k);
 }
 

@@ -45,9 +45,9 @@
  * Any thread may read; only the owner of the batch may write. */
 #include "auth/internal.h"
 #include "auth/mail_details.h"
+#include "crypto/sha256.h"
 
 #include <openssl/crypto.h>
-#include <openssl/sha.h>
 
 #define SECRET_BYTES 16
 #define SUFFIX_HASH_BYTES 16
@@ -91,7 +91,7 @@ static struct kl_auth__key request_key(const struct kl_mail_token *t) {
     if (t->purpose == KL_MAIL_LOGIN) {
         kl_buf_u8(&account, t->user.len > 0); /* a request that sends no email must not suppress one that does */
     }
-    SHA256((const unsigned char *)account.data, account.len, hash);
+    kl_sha256(kl_buf_view(&account), hash);
     return with_suffix(address_key_of(t), 'r', hash);
 }
 
@@ -387,7 +387,7 @@ static enum kl_rc decode_waiting_flow(struct kl_slice record, struct waiting_flo
 
 static struct kl_auth__key waiting_key(const struct kl_mail_token *t, struct kl_slice client) {
     unsigned char hash[SHA256_DIGEST_LENGTH];
-    SHA256((const unsigned char *)client.ptr, client.len, hash);
+    kl_sha256(client, hash);
     return with_suffix(address_key_of(t), 'w', hash);
 }
 
@@ -435,7 +435,7 @@ enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_t
     kl_auto_buf scoped_flow = {0};
     kl_buf_slice(&scoped_flow, kl_auth__key_view(&key));
     kl_buf_slice(&scoped_flow, flow.id);
-    SHA256((const unsigned char *)scoped_flow.data, scoped_flow.len, hash);
+    kl_sha256(kl_buf_view(&scoped_flow), hash);
     const struct kl_auth__key flow_key = with_suffix(address_key_of(t), 'f', hash);
     enum kl_rc rc = check_pause(b, &key, t->sent_us, arena, err);
     if (rc == KL_E_RATE_LIMIT && flow.id.len > 0) {
@@ -449,7 +449,7 @@ enum kl_rc kl_mail_token_put_for_flow(struct kl_batch *b, const struct kl_mail_t
 
     struct kl_buf record = {0};
     kl_random_bytes(secret, sizeof(secret));
-    SHA256(secret, sizeof(secret), hash);
+    kl_sha256(kl_slice(secret, sizeof(secret)), hash);
     encode_token(&request, hash, &record);
     const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', hash);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&token_key), kl_buf_view(&record));
@@ -480,7 +480,7 @@ bool kl_mail_link_id_of(struct kl_slice token, struct kl_mail_link_id *ret) {
         return false;
     }
     memcpy(ret->address, bytes, KL_AUTH_EMAIL_DIGEST);
-    SHA256((const unsigned char *)bytes + KL_AUTH_EMAIL_DIGEST, SECRET_BYTES, ret->secret_hash);
+    kl_sha256(kl_slice(bytes + KL_AUTH_EMAIL_DIGEST, SECRET_BYTES), ret->secret_hash);
     return true;
 }
 

@@ -7,10 +7,10 @@
  * The verifier is computed from the password after SASLprep (RFC 4013), as in PostgreSQL and its clients. */
 #include "auth/internal.h"
 #include "crypto/hmac.h"
+#include "crypto/sha256.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
-#include <openssl/sha.h>
 
 #define MARK " scram:4096:"
 static_assert(
@@ -26,9 +26,9 @@ static void derive_keys(struct kl_scram *v, struct kl_slice password) {
     uint8_t salted[32], client_key[32];
     password = kl_auth__prepare_password(password, buffer);
     KL_MUST(PKCS5_PBKDF2_HMAC(password.ptr ? password.ptr : "", (int)password.len, v->salt, sizeof v->salt,
-                KL_SCRAM_ITERATIONS, EVP_sha256(), sizeof salted, salted) == 1);
+                KL_SCRAM_ITERATIONS, kl_sha256_algorithm(), sizeof salted, salted) == 1);
     hmac(salted, KL_S("Client Key"), client_key);
-    SHA256(client_key, sizeof client_key, v->stored_key);
+    kl_sha256(kl_slice(client_key, sizeof client_key), v->stored_key);
     hmac(salted, KL_S("Server Key"), v->server_key);
     OPENSSL_cleanse(buffer, sizeof buffer);
     OPENSSL_cleanse(salted, sizeof salted);
@@ -85,7 +85,7 @@ bool kl_scram_verify(
     for (size_t i = 0; i < sizeof client_key; i++) {
         client_key[i] ^= proof[i];
     }
-    SHA256(client_key, sizeof client_key, stored_key);
+    kl_sha256(kl_slice(client_key, sizeof client_key), stored_key);
     OPENSSL_cleanse(client_key, sizeof client_key);
     hmac(v->server_key, exchange, ret_signature);
     return CRYPTO_memcmp(stored_key, v->stored_key, sizeof stored_key) == 0;

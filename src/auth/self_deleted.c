@@ -7,8 +7,7 @@
  * and a restore adds them again from the flag in the account. */
 #include "auth/self_deleted.h"
 #include "auth/internal.h"
-
-#include <openssl/sha.h>
+#include "crypto/sha256.h"
 
 #define TIME_BYTES 8
 
@@ -21,7 +20,7 @@ static struct kl_slice address_key(struct kl_slice email, struct kl_auth__key *k
 
 static struct kl_slice user_key(struct kl_slice id, struct kl_auth__key *k) {
     unsigned char name[1 + SHA256_DIGEST_LENGTH] = {'u'};
-    SHA256((const unsigned char *)id.ptr, id.len, name + 1);
+    kl_sha256(id, name + 1);
     kl_auth__key(k, KL_META_EMAIL, kl_slice(name, sizeof(name)));
     return kl_auth__key_view(k);
 }

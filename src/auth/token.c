@@ -28,9 +28,9 @@
 #include "auth/peek.h"
 #include "auth/supabase.h"
 #include "base/json.h"
+#include "crypto/sha256.h"
 #include <openssl/core_names.h>
 #include <openssl/crypto.h>
-#include <openssl/sha.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -498,7 +498,7 @@ static void resolve_token_id(struct kl_slice jti, struct kl_slice signed_text, c
         return;
     }
     unsigned char digest[SHA256_DIGEST_LENGTH];
-    SHA256((const unsigned char *)signed_text.ptr, signed_text.len, digest);
+    kl_sha256(signed_text, digest);
     hex_id(digest, ret);
 }
 

@@ -1,11 +1,11 @@
 /* Lists, validates and creates the files in migrations/. It does not contact a server. */
 #include "cli/project.h"
+#include "crypto/sha256.h"
 
 #include <ctype.h>
 #include <errno.h>
 #include <glob.h>
 #include <inttypes.h>
-#include <openssl/sha.h>
 #include <stdlib.h>
 #include <time.h>
 
@@ -33,7 +33,7 @@ char *kl_migrate__checksum(const struct kl_migration *m, size_t n_steps) {
             }
         }
     }
-    SHA256((const unsigned char *)text.data, text.len, digest);
+    kl_sha256(kl_buf_view(&text), digest);
     kl_buf_clear(&text);
     kl_hex_encode(&text, kl_slice(digest, sizeof(digest)));
     char *checksum = kl_xprintf("%.*s", (int)text.len, text.data);
@@ -53,7 +53,7 @@ bool kl_migrate__has_name(const struct kl_migration *m, const char *name) {
 int64_t kl_migrate__name_key(const struct kl_migration *m) {
     const char *identity = kl_migrate__identity(m->name);
     unsigned char digest[SHA256_DIGEST_LENGTH];
-    SHA256((const unsigned char *)identity, strlen(identity), digest);
+    kl_sha256(kl_slice_str(identity), digest);
     int64_t hash = 0;
     for (size_t i = 0; i < 7; i++) {
         hash = hash << 8 | digest[i];

@@ -5,10 +5,10 @@
  * old one can stay on a server for the pages that still send it. */
 #include "catalog/allow_list.h"
 #include "cli/project.h"
+#include "crypto/sha256.h"
 #include "sql/lex/request_key.h"
 
 #include <ctype.h>
-#include <openssl/sha.h>
 #include <stdlib.h>
 
 #define HEADER                                                                                                         \
@@ -58,7 +58,7 @@ static enum kl_rc add_entry(
     uint8_t digest[SHA256_DIGEST_LENGTH];
     kl_buf_printf(&hashed, "%s.", ns);
     kl_buf_slice(&hashed, kl_request_key_view(&key));
-    SHA256((const uint8_t *)hashed.data, hashed.len, digest);
+    kl_sha256(kl_buf_view(&hashed), digest);
     kl_buf_puts(&name, KL_ALLOWED_PREFIX);
     put_name(q, &name);
     kl_buf_putc(&name, '_');

@@ -5,11 +5,11 @@
  * where kalam listens. Any local process can send a request there, so only a request with the expected `state` is
  * accepted. The code is useless without the verifier, which is sent only to the KalamDB server. */
 #include "cli/internal.h"
+#include "crypto/sha256.h"
 #include "messages/messages.h"
 
 #include <errno.h>
 #include <openssl/crypto.h>
-#include <openssl/sha.h>
 #include <poll.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -36,7 +36,7 @@ static void generate_secrets(struct login *l) {
     encode_32(bytes, l->state);
     kl_random_bytes(bytes, sizeof bytes);
     encode_32(bytes, l->verifier);
-    encode_32(SHA256((const unsigned char *)l->verifier, strlen(l->verifier), bytes), l->challenge);
+    encode_32(kl_sha256(kl_slice_str(l->verifier), bytes), l->challenge);
 }
 
 /* ---- authorization request ---- */

@@ -1,5 +1,6 @@
 #include "crypto/hmac.h"
 #include "base/assert.h"
+#include "crypto/sha256.h"
 
 #include <limits.h>
 #include <openssl/hmac.h>
@@ -13,7 +14,7 @@ size_t kl_hmac(const EVP_MD *md, struct kl_slice key, struct kl_slice text, uint
 }
 
 void kl_hmac_sha256(struct kl_slice key, struct kl_slice text, uint8_t *ret) {
-    if (kl_hmac(EVP_sha256(), key, text, ret) == 0) {
+    if (kl_hmac(kl_sha256_algorithm(), key, text, ret) == 0) {
         kl_panic(__FILE__, __LINE__, "could not compute HMAC-SHA-256");
     }
 }

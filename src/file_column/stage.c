@@ -1,5 +1,6 @@
 /* Stages an upload in a local file, and determines its size, digests and media type. */
 #include "crypto/object.h"
+#include "crypto/sha256.h"
 #include "file_column/file_column.h"
 #include "os/os.h"
 
@@ -81,7 +82,7 @@ enum kl_rc kl_staged_new(const struct kl_file_column_rules *rules, struct kl_sli
         rc = kl_fail(err, KL_E_OVERLOADED, "too many files are open, try again");
     }
     if (rc == KL_OK && (s->digest == NULL || s->checksum == NULL || XXH3_64bits_reset(s->checksum) != XXH_OK ||
-                           EVP_DigestInit_ex(s->digest, EVP_sha256(), NULL) != 1)) {
+                           EVP_DigestInit_ex(s->digest, kl_sha256_algorithm(), NULL) != 1)) {
         rc = kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     if (rc != KL_OK) {

@@ -3,6 +3,7 @@
  * A query is bound on the subscription's event loop and is immutable afterwards, so the writer thread and the query
  * pool read it without a lock. A single allocation holds the values, their string data, and the user name and claims if
  * the result depends on them. */
+#include "crypto/sha256.h"
 #include "live/registry.h"
 #include "request/user_statements.h"
 #include "sql/expr/node.h"
@@ -11,7 +12,6 @@
 #include "system/statements.h"
 #include "types/packed.h"
 
-#include <openssl/sha.h>
 #include <stdlib.h>
 
 #define BIND_BYTES ((size_t)4 << 20)
@@ -83,7 +83,7 @@ static void set_plan_key(struct kl_live__query *q, struct kl_slice cache_key) {
         return;
     }
     uint8_t digest[SHA256_DIGEST_LENGTH];
-    SHA256((const uint8_t *)cache_key.ptr, cache_key.len, digest);
+    kl_sha256(cache_key, digest);
     memcpy(q->plan_key, digest, sizeof(q->plan_key));
 }
 

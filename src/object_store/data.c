@@ -1,6 +1,7 @@
 /* Upload data (sources) that can be reread from any offset, download destinations (sinks) that can be rewound, digests,
  * and the minimal XML parsing that listings and error responses need. The functions can be called from any thread, and
  * block on file I/O. */
+#include "crypto/sha256.h"
 #include "object_store/internal.h"
 
 #include <errno.h>
@@ -61,7 +62,7 @@ enum kl_rc kl_object_store__digest(
     unsigned n = 0;
     EVP_MD_CTX *md = EVP_MD_CTX_new();
     enum kl_rc rc = KL_E_INTERNAL;
-    if (md && EVP_DigestInit_ex(md, kind == KL_OBJECT_STORE__MD5 ? EVP_md5() : EVP_sha256(), NULL) == 1) {
+    if (md && EVP_DigestInit_ex(md, kind == KL_OBJECT_STORE__MD5 ? EVP_md5() : kl_sha256_algorithm(), NULL) == 1) {
         rc = feed(md, s, err);
         EVP_DigestFinal_ex(md, sum, &n);
     } else {

@@ -2,6 +2,7 @@
  * 7523). A token is valid for an hour, and is cached until five minutes before it expires. Two threads that need a
  * token at the same time may both fetch one. */
 #include "base/json.h"
+#include "crypto/sha256.h"
 #include "object_store/internal.h"
 
 #include <openssl/evp.h>
@@ -42,7 +43,7 @@ static bool sign_assertion(const char *pem, struct kl_buf *text) {
     unsigned char signature[1024];
     size_t n = sizeof signature;
     bool ok = key && md && EVP_PKEY_base_id(key) == EVP_PKEY_RSA &&
-              EVP_DigestSignInit(md, NULL, EVP_sha256(), NULL, key) == 1 &&
+              EVP_DigestSignInit(md, NULL, kl_sha256_algorithm(), NULL, key) == 1 &&
               EVP_DigestSign(md, signature, &n, (unsigned char *)text->data, text->len) == 1;
     EVP_MD_CTX_free(md);
     EVP_PKEY_free(key);

@@ -14,10 +14,10 @@
  * A link that an administrator has created (auth/identity.h) takes precedence over this ID. */
 #include "base/snowflake.h"
 #include "catalog/account_table.h"
+#include "crypto/sha256.h"
 #include "oidc/internal.h"
 #include "oidc/link.h"
 
-#include <openssl/sha.h>
 #include <stdlib.h>
 
 #define ISSUER_MAX 512
@@ -26,9 +26,9 @@
 static void derive_uuid(const char *issuer, struct kl_slice subject, struct kl_buf *out) {
     unsigned char parts[2][SHA256_DIGEST_LENGTH], uuid[SHA256_DIGEST_LENGTH];
     char text[37];
-    SHA256((const unsigned char *)issuer, strlen(issuer), parts[0]);
-    SHA256((const unsigned char *)subject.ptr, subject.len, parts[1]);
-    SHA256((const unsigned char *)parts, sizeof(parts), uuid);
+    kl_sha256(kl_slice_str(issuer), parts[0]);
+    kl_sha256(subject, parts[1]);
+    kl_sha256(kl_slice(parts, sizeof(parts)), uuid);
     uuid[6] = 0x80 | (uuid[6] & 0x0f);
     uuid[8] = 0x80 | (uuid[8] & 0x3f);
     kl_uuid_format(uuid, text);
@@ -51,7 +51,7 @@ enum kl_rc kl_oidc__account_id(const struct kl_oidc_provider *provider, struct k
     }
     if (id.failed || kl_user_id_check(kl_buf_view(&id), NULL) != KL_OK) {
         unsigned char digest[SHA256_DIGEST_LENGTH];
-        SHA256((const unsigned char *)subject.ptr, subject.len, digest);
+        kl_sha256(subject, digest);
         id = kl_buf_on(buffer, sizeof buffer);
         kl_buf_puts(&id, provider->name);
         kl_buf_putc(&id, '~');

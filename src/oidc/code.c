@@ -6,10 +6,10 @@
  *
  * The challenge also serves as the nonce. An ID token is therefore valid only together with its verifier, even if the
  * provider ignores PKCE. Jobs run in the provider's `logins` thread pool. */
+#include "crypto/sha256.h"
 #include "oidc/internal.h"
 
 #include <openssl/crypto.h>
-#include <openssl/sha.h>
 
 #define CHALLENGE_TEXT 43  /* length of a SHA-256 digest in base64url; also the minimum length of a verifier */
 #define ERROR_TEXT_MAX 160 /* maximum bytes of a provider's error text that are forwarded to the client */
@@ -130,7 +130,7 @@ static bool is_nonce_of(struct kl_slice quoted_nonce, struct kl_slice verifier) 
     unsigned char digest[SHA256_DIGEST_LENGTH];
     char buffer[CHALLENGE_TEXT + 8];
     struct kl_buf challenge = kl_buf_on(buffer, sizeof buffer);
-    SHA256((const unsigned char *)verifier.ptr, verifier.len, digest);
+    kl_sha256(verifier, digest);
     kl_base64_encode(&challenge, kl_slice(digest, sizeof digest), true);
     return !challenge.failed && kl_json_string_is(quoted_nonce, kl_buf_view(&challenge));
 }

@@ -2,6 +2,7 @@
  *
  * Shared-secret algorithms and `none` are not supported. When a key is parsed, it is bound to the algorithms of its own
  * type and curve, so a token's header cannot cause it to be used with another algorithm. */
+#include "crypto/sha256.h"
 #include "oidc/internal.h"
 
 #include <openssl/core_names.h>
@@ -9,7 +10,6 @@
 #include <openssl/err.h>
 #include <openssl/param_build.h>
 #include <openssl/rsa.h>
-#include <openssl/sha.h>
 #include <stdlib.h>
 
 #define RSA_BITS_MIN 2048
@@ -119,9 +119,7 @@ static EVP_PKEY *curve_key(struct kl_slice jwk, const struct kl_oidc__algorithm 
     return key_from("EC", params);
 }
 
-static void digest_id(struct kl_slice kid, uint8_t ret[32]) {
-    SHA256((const unsigned char *)(kid.ptr ? kid.ptr : ""), kid.len, ret);
-}
+static void digest_id(struct kl_slice kid, uint8_t ret[32]) { kl_sha256(kid, ret); }
 
 /* Converts a JSON Web Key. Returns false if it is unusable, in which case *ret owns nothing. */
 static bool read_key(struct kl_slice jwk, struct kl_arena *arena, struct kl_oidc__key *ret) {

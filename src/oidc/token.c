@@ -3,9 +3,8 @@
  * After the signature is verified, errors name the invalid claim and the setting that it was compared with. A token is
  * identified by a digest of its signed part rather than of its signature, because the same content can have several
  * valid signatures. */
+#include "crypto/sha256.h"
 #include "oidc/internal.h"
-
-#include <openssl/sha.h>
 
 #define LEEWAY_S 60 /* allowed clock skew between the provider and this server */
 #define SECONDS_MAX 1e12
@@ -185,7 +184,7 @@ enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jw
     KL_TRY(normalize_email(p, &identity, arena, err));
     unsigned char digest[SHA256_DIGEST_LENGTH];
     struct kl_buf session = kl_buf_on(identity.token.session, sizeof identity.token.session);
-    SHA256((const unsigned char *)jwt->text.ptr, jwt->text.len, digest);
+    kl_sha256(jwt->text, digest);
     kl_hex_encode(&session, kl_slice(digest, sizeof identity.token.session / 2));
     KL_ASSERT(!session.failed);
     *ret = identity;

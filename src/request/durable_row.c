@@ -19,6 +19,7 @@
 
 #include "auth/agent.h"
 #include "auth/privilege.h"
+#include "crypto/sha256.h"
 #include "kv/key.h"
 #include "modules/durable/internal.h"
 #include "request/idempotency.h"
@@ -28,7 +29,6 @@
 #include "storage/writer/shard_map.h"
 
 #include <inttypes.h>
-#include <openssl/sha.h>
 #include <stdlib.h>
 
 #define REFUSE(x, ...) ((x)->refusal = KL_DURABLE_INVALID, kl_fail(&(x)->err, KL_E_STREAM_REJECTED, __VA_ARGS__))
@@ -44,7 +44,7 @@ static enum kl_rc record_content(struct kl_durable_row *row, struct kl__writer *
     kl_key_append_be64(&id, row->read.id);
     kl_key_append_be64(&appends, row->read.tail.appends);
     kl_key_pk(&key, &scope, KL_IDEMPOTENCY_ID, kl_key_view(&id));
-    SHA256((const unsigned char *)row->write->body.ptr, row->write->body.len, digest);
+    kl_sha256(row->write->body, digest);
 
     enum kl_rc rc = kl_batch_get(batch, KL_CF_DEAD, kl_key_view(&key), &w->value, err);
     KL_TRY(kl_ignore_missing(rc));
@@ -74,7 +74,7 @@ static enum kl_rc find_reservation(const struct kl_durable_write *x, struct kl__
     struct kl_key *ret_key, struct kl_err *err) {
     const struct kl_scope scope = kl__durable_scope(w->engine, x->session->user).scope;
     uint8_t name[KL__DIGEST_BYTES];
-    SHA256((const unsigned char *)x->path, strlen(x->path), name);
+    kl_sha256(kl_slice_str(x->path), name);
     kl_key_pk(ret_key, &scope, KL_IDEMPOTENCY_ID, kl_slice(name, sizeof(name)));
     return kl_batch_get(s->batch, KL_CF_DEAD, kl_key_view(ret_key), &w->value, err);
 }
@@ -379,7 +379,7 @@ enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, 
     KL_TRY_ALLOC(content.ptr != NULL, &x->err);
     if (needs_reservation(row)) {
         static_assert(sizeof(row->digest) == KL__DIGEST_BYTES, "the digest must fit an idempotency record");
-        SHA256((const unsigned char *)content.ptr, content.len, row->digest);
+        kl_sha256(content, row->digest);
     }
     return kl__durable_row_set_content(row, content, arena);
 }

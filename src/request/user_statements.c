@@ -1,13 +1,12 @@
 /* A request takes at most two hash lookups: one of its exact key, and one of its collapsed key, which counts only for
  * an entry with REPEAT. If both fail, it is compared with the allowed operations of the object that it names. */
 #include "request/user_statements.h"
+#include "crypto/sha256.h"
 #include "request/run.h"
 #include "sql/lex/lex.h"
 #include "sql/lex/request_key.h"
 #include "storage/writer/state.h"
 #include "system/allow_log.h"
-
-#include <openssl/sha.h>
 
 #define REDACTED_BYTES 1000
 #define REDACTED_PARTS 16
@@ -54,7 +53,7 @@ static void put_name(struct kl_slice sql, struct kl_slice key, struct kl_buf *ou
     }
 
     uint8_t digest[SHA256_DIGEST_LENGTH];
-    SHA256((const uint8_t *)key.ptr, key.len, digest);
+    kl_sha256(key, digest);
     kl_buf_printf(out, "%s_", verb);
     for (size_t i = 0; i < NAME_DIGEST_BYTES; i++) {
         kl_buf_printf(out, "%02x", digest[i]);

@@ -2,13 +2,13 @@
  * --cluster-recover. */
 #include "cluster/sharding/sharding.h"
 #include "crypto/keyset.h"
+#include "crypto/sha256.h"
 #include "kv/corruption.h"
 #include "raft/members.h"
 #include "raft/repair.h"
 #include "server/server.h"
 
 #include <dirent.h>
-#include <openssl/sha.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -249,7 +249,7 @@ static uint64_t digest_value(const struct kl_config *c, const struct kl_config_k
     } else {
         kl_config_show(c, key, &text);
     }
-    SHA256((const uint8_t *)text.data, text.len, digest);
+    kl_sha256(kl_buf_view(&text), digest);
     explicit_bzero(text.data, text.len);
     kl_buf_deinit(&text);
     kl_reader_init(&r, kl_slice(digest, sizeof(digest)));

@@ -1,7 +1,7 @@
 /* The chunks of a backup's index in memory, which the writers and readers of files use. index.c stores them. */
 #include "admin/backup/directory_internal.h"
+#include "crypto/sha256.h"
 
-#include <openssl/sha.h>
 #include <stdlib.h>
 #include <string.h>
 #include <xxhash.h>
@@ -10,7 +10,7 @@ uint32_t kl_backup__owner_hash(struct kl_slice owner) { return (uint32_t)XXH3_64
 
 void kl_backup__chunk_digest(const struct kl_backup *b, struct kl_slice bytes, uint8_t ret[KL__SHA_BYTES]) {
     if (b->is_encrypted) {
-        SHA256((const uint8_t *)bytes.ptr, bytes.len, ret);
+        kl_sha256(bytes, ret);
     } else {
         memset(ret, 0, KL__SHA_BYTES);
         XXH64_canonicalFromHash((XXH64_canonical_t *)ret, XXH3_64bits(bytes.ptr, bytes.len));

@@ -6,12 +6,12 @@
  *
  * A crash leaves an unlocked backup.json.partial, and the next backup to that directory removes the leftovers. */
 #include "admin/backup/directory_internal.h"
+#include "crypto/sha256.h"
 #include "os/os.h"
 
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <openssl/sha.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -159,7 +159,7 @@ enum kl_rc kl_backup_create(
 static void set_digest(struct kl_backup *b, struct kl_slice manifest) {
     unsigned char sha[SHA256_DIGEST_LENGTH];
     struct kl_buf hex = kl_buf_on(b->digest, sizeof(b->digest));
-    SHA256((const unsigned char *)manifest.ptr, manifest.len, sha);
+    kl_sha256(manifest, sha);
     kl_hex_encode(&hex, kl_slice(sha, sizeof(sha)));
 }
 

@@ -3,13 +3,13 @@
  * Each record in a file is a little-endian u32 length followed by that many bytes. */
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/index.h"
+#include "crypto/sha256.h"
 #include "os/os.h"
 #include "os/writeback.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <openssl/evp.h>
-#include <openssl/sha.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -51,7 +51,7 @@ EVP_MD_CTX *kl_backup__sha_new(const struct kl_backup *b) {
         return NULL;
     }
     EVP_MD_CTX *sha = EVP_MD_CTX_new();
-    bool ok = sha != NULL && EVP_DigestInit_ex(sha, EVP_sha256(), NULL) == 1;
+    bool ok = sha != NULL && EVP_DigestInit_ex(sha, kl_sha256_algorithm(), NULL) == 1;
     KL_ASSERT(ok);
     return sha;
 }
@@ -193,7 +193,7 @@ bool kl_backup_reuse_file(struct kl_backup *b, uint32_t number, const char *sour
     if (!b->records_sources) {
         return false;
     }
-    SHA256((const unsigned char *)source, strlen(source), digest);
+    kl_sha256(kl_slice_str(source), digest);
     memcpy(&f->source, digest, sizeof(f->source));
     const struct kl_backup__entry *old = kl_map_get(&b->reusable, kl_slice(&f->source, sizeof(f->source)));
     if (old == NULL || old->bytes != bytes || old->checksum != checksum ||

@@ -4,6 +4,7 @@
 #include "admin/backup/encrypt.h"
 #include "commit/filter.h"
 #include "crypto/object.h"
+#include "crypto/sha256.h"
 #include "modules/state.h"
 #include "modules/users/erasure/erasure.h"
 #include "modules/users/keyring.h"
@@ -12,7 +13,6 @@
 #include "storage/writer/shard_map.h"
 
 #include <inttypes.h>
-#include <openssl/sha.h>
 #include <stdlib.h>
 
 #define SEAL_TEXT_BYTES (4 * sizeof(uint64_t) + KL__SHA_BYTES)
@@ -48,7 +48,7 @@ static void free_streams(struct kl_map *streams) {
 
 static void seal_text(int64_t taken_us, const struct kl__log_file *file, struct kl_slice blocks, struct kl_buf *out) {
     uint8_t digest[KL__SHA_BYTES];
-    SHA256((const uint8_t *)blocks.ptr, blocks.len, digest);
+    kl_sha256(blocks, digest);
     kl_buf_le64(out, (uint64_t)taken_us);
     kl_buf_le64(out, file->first);
     kl_buf_le64(out, file->next);

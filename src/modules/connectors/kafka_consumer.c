@@ -12,11 +12,11 @@
  *
  * The anchor proves nothing if its offset has no message, as after a compaction. Without an id, the connector then
  * continues only if no message precedes its offsets, because it can then skip nothing even in a new topic. */
+#include "crypto/sha256.h"
 #include "modules/connectors/incoming.h"
 #include "modules/connectors/kafka.h"
 
 #include <inttypes.h>
-#include <openssl/sha.h>
 #include <stdlib.h>
 
 #define PARTITIONS_MAX 1024
@@ -153,8 +153,8 @@ static char *position_after(const struct kl_connector__batch *batch, size_t n, s
 /* Returns the anchor that identifies a message. */
 static struct anchor anchor_of(const rd_kafka_message_t *m) {
     uint8_t key[SHA256_DIGEST_LENGTH], value[SHA256_DIGEST_LENGTH];
-    SHA256(m->key, m->key_len, key);
-    SHA256(m->payload, m->len, value);
+    kl_sha256(kl_slice(m->key, m->key_len), key);
+    kl_sha256(kl_slice(m->payload, m->len), value);
     uint32_t digest = (uint32_t)kl_kafka.message_timestamp(m, NULL);
     for (size_t i = 0; i < sizeof(digest); i++) {
         digest ^= (uint32_t)(key[i] ^ value[sizeof(digest) + i]) << (8 * i);

@@ -1,8 +1,8 @@
 #include "modules/users/reserved_names.h"
+#include "crypto/sha256.h"
 #include "kv/key.h"
 #include "modules/users/erasure/erasure.h"
 
-#include <openssl/sha.h>
 #include <stdlib.h>
 
 static const struct kl__reservation blank = {.prefix = {KL_META_RESTORED, '#'}};
@@ -11,7 +11,7 @@ struct kl__reservation kl__reservation_of(struct kl_slice user) {
     uint8_t digest[SHA256_DIGEST_LENGTH];
     char text[KL__NAME_DIGEST_LEN + 1];
     struct kl_buf hex = kl_buf_on(text, sizeof(text));
-    SHA256((const uint8_t *)user.ptr, user.len, digest);
+    kl_sha256(user, digest);
     kl_hex_encode(&hex, kl_slice(digest, sizeof(digest)));
 
     struct kl__reservation r = blank;

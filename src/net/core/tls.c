@@ -13,6 +13,7 @@
  *
  * All event loops share this state. */
 #include "crypto/hmac.h"
+#include "crypto/sha256.h"
 #include "net/core/certificate.h"
 #include "net/core/internal.h"
 
@@ -332,7 +333,7 @@ struct kl_slice kl_net__tls_binding(const SSL *tls, uint8_t buffer[64]) {
     if (cert == NULL || X509_get_signature_info(cert, &nid, NULL, NULL, NULL) != 1) {
         return KL_SLICE_NONE;
     }
-    const EVP_MD *md = nid == NID_md5 || nid == NID_sha1 ? EVP_sha256() : EVP_get_digestbynid(nid);
+    const EVP_MD *md = nid == NID_md5 || nid == NID_sha1 ? kl_sha256_algorithm() : EVP_get_digestbynid(nid);
     return md != NULL && X509_digest(cert, md, buffer, &len) == 1 ? kl_slice(buffer, len) : KL_SLICE_NONE;
 }
 

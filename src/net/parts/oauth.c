@@ -8,9 +8,9 @@
 
 #include "base/json.h"
 #include "crypto/hmac.h"
+#include "crypto/sha256.h"
 
 #include <openssl/crypto.h>
-#include <openssl/sha.h>
 #include <stdio.h>
 
 #define MAC_BYTES 32
@@ -80,7 +80,7 @@ enum kl_rc kl_redirect_parse(struct kl_slice uri, struct kl_redirect *ret, struc
 
 void kl_oauth_digest(struct kl_slice text, uint8_t ret[KL_OAUTH_DIGEST_BYTES]) {
     uint8_t all[SHA256_DIGEST_LENGTH];
-    memcpy(ret, SHA256((const uint8_t *)(text.ptr ? text.ptr : ""), text.len, all), KL_OAUTH_DIGEST_BYTES);
+    memcpy(ret, kl_sha256(text, all), KL_OAUTH_DIGEST_BYTES);
 }
 
 /* Validates a redirect URI and computes its digest. The port of a loopback URI is left out, because a local program
@@ -280,7 +280,6 @@ bool kl_oauth_check_verifier(struct kl_slice verifier, struct kl_slice challenge
     if (verifier.len < 43 || verifier.len > 128 || span_of(verifier, LETTERS CAPITALS DIGITS "-._~") < verifier.len) {
         return false;
     }
-    kl_base64_encode(
-        &computed, kl_slice(SHA256((const uint8_t *)verifier.ptr, verifier.len, digest), sizeof(digest)), true);
+    kl_base64_encode(&computed, kl_slice(kl_sha256(verifier, digest), sizeof(digest)), true);
     return computed.len == challenge.len && CRYPTO_memcmp(computed.data, challenge.ptr, computed.len) == 0;
 }

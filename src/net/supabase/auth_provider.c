@@ -6,9 +6,9 @@
  * provider, `issuer` is the redirect target, and `challenge` is the client's. The server's own verifier is derived from
  * the state's id and the signing secret. Its challenge is the nonce, so a provider's code fits only its own state. */
 #include "auth/supabase.h"
+#include "crypto/sha256.h"
 #include "net/supabase/auth.h"
 
-#include <openssl/sha.h>
 #include <stdio.h>
 
 #define STATE_KEYS "supabase state"
@@ -193,7 +193,7 @@ static bool nonce_matches(struct kl_net__request *r, struct kl_slice claims) {
         return claim.ptr == NULL;
     }
     uint8_t digest[SHA256_DIGEST_LENGTH];
-    return kl_json_string_is(claim, to_hex(r, SHA256((const uint8_t *)nonce.ptr, nonce.len, digest)));
+    return kl_json_string_is(claim, to_hex(r, kl_sha256(nonce, digest)));
 }
 
 static void check_nonce(struct kl_net__oidc_task *task) {

@@ -10,6 +10,7 @@
  * A code is not encrypted, and can leak through a URL. It therefore has only a hash of the challenge. With the
  * challenge, a stranger could request a link with another password, and the owner's verifier would complete that. */
 #include "base/redirect.h"
+#include "crypto/sha256.h"
 #include "modules/users/logout.h"
 #include "modules/users/redeem.h"
 #include "net/core/feed_wait.h"
@@ -17,7 +18,6 @@
 #include "net/supabase/auth.h"
 
 #include <openssl/crypto.h>
-#include <openssl/sha.h>
 
 #define CODE_KEYS "supabase code"
 #define CODE_LIFETIME_S 300
@@ -33,7 +33,7 @@ static struct kl_slice challenge_of(struct kl_net__request *r, struct kl_slice t
     uint8_t digest[SHA256_DIGEST_LENGTH];
     char buffer[64];
     struct kl_buf encoded = kl_buf_on(buffer, sizeof(buffer));
-    SHA256((const uint8_t *)text.ptr, text.len, digest);
+    kl_sha256(text, digest);
     kl_base64_encode(&encoded, kl_slice(digest, sizeof(digest)), true);
     return kl_arena_dup(&r->arena, kl_buf_view(&encoded));
 }

@@ -10,13 +10,12 @@
 #include "auth/password_account.h"
 #include "auth/size_limits.h"
 #include "catalog/bucket_tables.h"
+#include "crypto/sha256.h"
 #include "net/core/routing.h"
 #include "net/routes/files.h"
 #include "net/routes/routes.h"
 #include "net/supabase/supabase.h"
 #include "supabase/bucket.h"
-
-#include <openssl/sha.h>
 
 #define ON_LOOP_BYTES 8192  /* a longer body is translated in the query pool */
 #define DOWNLOAD_ATTEMPTS 8 /* an upsert can replace the file between the query and the download */
@@ -284,7 +283,7 @@ static enum kl_rc find_incarnation(
     *ret_account = (struct kl_user){0};
     if (kl_user_is_api_key(q->user)) {
         uint32_t digest[SHA256_DIGEST_LENGTH / sizeof(uint32_t)];
-        SHA256((const uint8_t *)o->supabase.secret_key.ptr, o->supabase.secret_key.len, (uint8_t *)digest);
+        kl_sha256(o->supabase.secret_key, (uint8_t *)digest);
         q->incarnation = kl_slice_eq(q->user, KL_ANON_USER) ? 0 : digest[0];
         return KL_OK;
     }

@@ -1,5 +1,6 @@
 /* The digests and the encoding of idempotency records, and the limit on their size. Any thread. */
 #include "auth/api_key.h"
+#include "crypto/sha256.h"
 #include "modules/users/erasure/responses.h"
 #include "request/idempotency/internal.h"
 #include "txn/key_usage.h"
@@ -26,7 +27,7 @@ static void digest_value(EVP_MD_CTX *md, const struct kl_val *v) {
 
 static EVP_MD_CTX *begin_digest(void) {
     EVP_MD_CTX *md = EVP_MD_CTX_new();
-    KL_MUST(md != NULL && EVP_DigestInit_ex(md, EVP_sha256(), NULL) == 1);
+    KL_MUST(md != NULL && EVP_DigestInit_ex(md, kl_sha256_algorithm(), NULL) == 1);
     return md;
 }
 

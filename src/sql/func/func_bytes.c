@@ -1,5 +1,6 @@
 /* Binary string functions: digests, encodings, access to single bytes, and substrings. */
 #include "crypto/hmac.h"
+#include "crypto/sha256.h"
 #include "sql/func/family.h"
 
 #include <openssl/evp.h>
@@ -83,7 +84,7 @@ static enum kl_rc sha(
 
 enum kl_rc kl_func__sha224(KL_FUNC_ARGS) { return sha(EVP_sha224(), ev, &args[0], ret, err); }
 
-enum kl_rc kl_func__sha256(KL_FUNC_ARGS) { return sha(EVP_sha256(), ev, &args[0], ret, err); }
+enum kl_rc kl_func__sha256(KL_FUNC_ARGS) { return sha(kl_sha256_algorithm(), ev, &args[0], ret, err); }
 
 enum kl_rc kl_func__sha384(KL_FUNC_ARGS) { return sha(EVP_sha384(), ev, &args[0], ret, err); }
 
@@ -94,7 +95,7 @@ static enum kl_rc find_algorithm(const struct kl_val *name, const EVP_MD **ret, 
     static const struct {
         const char *name;
         const EVP_MD *(*get)(void);
-    } algorithms[] = {{"md5", EVP_md5}, {"sha1", EVP_sha1}, {"sha224", EVP_sha224}, {"sha256", EVP_sha256},
+    } algorithms[] = {{"md5", EVP_md5}, {"sha1", EVP_sha1}, {"sha224", EVP_sha224}, {"sha256", kl_sha256_algorithm},
         {"sha384", EVP_sha384}, {"sha512", EVP_sha512}};
     for (size_t i = 0; i < KL_LEN(algorithms); i++) {
         if (kl_slice_ieq_str(kl_val_slice(name), algorithms[i].name)) {

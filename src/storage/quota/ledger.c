@@ -9,11 +9,11 @@
  * For usage that expires, all additions within a quarter of its lifetime share one entry. A table therefore has at most
  * six entries of each kind, and bytes are charged for at most a quarter longer than the data is retained. */
 #include "storage/quota/ledger.h"
+#include "crypto/sha256.h"
 #include "kv/key.h"
 #include "storage/history/history.h"
 #include "storage/scan/user_records.h"
 
-#include <openssl/sha.h>
 #include <stdlib.h>
 
 #define VERSION 1
@@ -218,7 +218,7 @@ uint16_t kl__ledger_key(const struct kl__ledger *l, struct kl_key *ret) {
     }
     /* the user id is hashed, because an erasure does not scrub the keys of the shared scope */
     unsigned char digest[SHA256_DIGEST_LENGTH];
-    SHA256((const unsigned char *)l->user.ptr, l->user.len, digest);
+    kl_sha256(l->user, digest);
     kl_key_pk(ret, &KL__SHARED_SCOPE, KL_USAGE_ID, kl_slice(digest, DIGEST_BYTES));
     return KL_SHARD_SHARED;
 }

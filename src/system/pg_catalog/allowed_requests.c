@@ -14,6 +14,7 @@
 #include "auth/sequence_privilege.h"
 #include "catalog/dependency/lookups.h"
 #include "catalog/sequence.h"
+#include "crypto/sha256.h"
 #include "sql/bind/routine/call.h"
 #include "sql/depend/reached_routines.h"
 #include "sql/operations.h"
@@ -21,7 +22,6 @@
 #include "system/pg_catalog/descriptions.h"
 #include "system/pg_catalog/internal.h"
 
-#include <openssl/sha.h>
 #include <stdlib.h>
 
 #define ID_BYTES 16
@@ -503,7 +503,7 @@ static enum kl_rc add_statement(
     const struct listing *l, const struct kl_namespace *ns, const struct kl_allowed *entry, struct kl_err *err) {
     struct kl__pg_rows *r = l->rows;
     uint8_t digest[SHA256_DIGEST_LENGTH];
-    SHA256((const uint8_t *)entry->key.ptr, entry->key.len, digest);
+    kl_sha256(entry->key, digest);
 
     struct kl_reader texts;
     kl_reader_init(&texts, entry->texts);
