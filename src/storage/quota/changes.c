@@ -51,6 +51,12 @@ static enum kl_rc account_read(struct account *a, struct kl__writer *w, struct k
     return is_tracked(a) ? kl__ledger_read(&a->shared, w, err) : KL_OK;
 }
 
+/* Reads only what is_tracked needs, which suffices for a write that no quota can reject. */
+static enum kl_rc account_read_tracking(struct account *a, struct kl__writer *w, struct kl_err *err) {
+    KL_TRY(kl__ledger_read(&a->own, w, err));
+    return is_tracked(a) ? KL_OK : kl__quota_limit_of(w->engine, a->own.user, &a->limit, err);
+}
+
 static void account_deinit(struct account *a) {
     kl__ledger_deinit(&a->own);
     kl__ledger_deinit(&a->shared);
@@ -85,12 +91,14 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
     if (*slot == stamp) {
         return KL_OK;
     }
+
+    /* Restores, erasures and ALTER TABLE write on behalf of a user but with the role `system`, which is exempt from the
+     * quota. So is an import of history. */
+    const bool is_exempt = s->role == KL_ROLE_SYSTEM || s->cause == KL_CAUSE_RESTORE;
     account_init(&a, w->engine, w->cat, s->user);
-    enum kl_rc rc = account_read(&a, w, err);
+    enum kl_rc rc = is_exempt ? account_read_tracking(&a, w, err) : account_read(&a, w, err);
     if (rc == KL_OK) {
-        /* Restores, erasures and ALTER TABLE write on behalf of a user but with the role `system`, which is exempt from
-         * the quota. So is an import of history. */
-        bool is_limited = a.limit > 0 && s->role != KL_ROLE_SYSTEM && s->cause != KL_CAUSE_RESTORE;
+        bool is_limited = a.limit > 0 && !is_exempt;
         bool adds = is_limited && kind != KL__QUOTA_DELETE && s->cause != KL_CAUSE_RETENTION;
         struct kl__usage usage = {0};
         kl__ledger_sum(&a.own, &usage);
