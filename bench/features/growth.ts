@@ -26,6 +26,7 @@ const selected = new RegExp(positionals[0] ?? '', 'i');
 
 const QUIET_MS = 300;
 const QUIET_CPU_NS = 3e6;
+const DUE_POLLS_MS = 2500; // The server polls its due list every second, starting one second after it opens.
 const NOISE_SECONDS = 0.05; // A cheaper job counts as this much in a ratio.
 const HOUR_MS = 3_600_000;
 
@@ -154,6 +155,14 @@ async function untilQuiet(server: Server): Promise<void> {
   assert.deepEqual(await jobs(`'failed'`), []);
 }
 
+/** Waits until the due list has no work. It commits each group of keys, so it is done if polls pass without a commit. */
+async function untilNothingIsDue(server: Server): Promise<void> {
+  for (let before = -1; before !== (before = (await workSoFar(server)).commits);) {
+    await sleep(DUE_POLLS_MS);
+    await untilQuiet(server);
+  }
+}
+
 /** Returns a data directory with that many users, which it builds unless an earlier run has left it. */
 async function database(users: number): Promise<string> {
   const dataDir = join(options.dir, String(users));
@@ -176,13 +185,13 @@ async function measure(jobs: Job[], users: number): Promise<number[]> {
   cpSync(await database(users), join(dir, 'data'), { recursive: true });
   clock.set(2); // The checks for archiving are due an hour after the load, and must not count toward a job.
   await using server = await Server.start({ binary: options.server, config: CONFIG, dir, env: clock.env });
-  const perform = async (step?: Step): Promise<void> => {
-    await (typeof step === 'string' ? server.root().all(step) : step?.(server, clock));
+  const perform = async (step: Step): Promise<void> => {
+    await (typeof step === 'string' ? server.root().all(step) : step(server, clock));
     await untilQuiet(server);
   };
 
   const seconds: number[] = [];
-  await perform();
+  await untilNothingIsDue(server);
   for (const job of jobs) {
     if (job.prepare !== undefined) await perform(job.prepare);
     const [pid, startMs] = [server.pid, server.cpuMs()];
