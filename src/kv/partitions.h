@@ -8,7 +8,7 @@
 
 #include "kv/kv.h"
 
-/* What a cursor knows about its ids. A later cursor that continues the same pass can start with it. */
+/* Records whether the ids have any key. A later cursor that continues the same pass can start with this state. */
 struct kl_partitions_search {
     enum { KL_PARTITIONS_UNKNOWN, KL_PARTITIONS_SOME, KL_PARTITIONS_NONE } state; /* in the store's column family */
     size_t steps;                                                                 /* while the state was unknown */

@@ -17,7 +17,7 @@
  * memtable. The concatenation of several batches and the remainder of a large one are freed before the last of these.
  * If the writer's batch borrows the rows, it holds only the keys. */
 #define COMMIT_COPIES 3
-#define SPLIT_COPIES 2         /* of a commit in pieces: in the writer thread's batch, and in the entry of the log */
+#define SPLIT_COPIES 2         /* a commit in pieces is copied to the writer thread's batch and to the log entry */
 #define SPLIT_OP_BYTES 32      /* in that batch */
 #define ENCRYPTED_LOG_COPIES 2 /* the Raft log's buffers for an encrypted entry */
 #define SEQ_HEAD_BYTES 16      /* the most by which a row shrinks when it gets its final _seq values */

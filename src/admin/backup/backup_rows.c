@@ -33,7 +33,7 @@ struct group {
     struct kl__backup_run *run;
     struct dump *dumps;
     size_t n_dumps;
-    enum kl__backup_kind kind; /* of the current pass */
+    enum kl__backup_kind kind; /* the kind of records that the current pass writes */
     struct kl_map by_id;       /* id of a table or index -> struct dump */
     struct kl_iter *segments;  /* follows the pass over the hot rows */
 };

@@ -1,4 +1,4 @@
-/* What an import knows about the columns of a Parquet file, beyond the types that DuckDB reports. */
+/* Reads the details of a Parquet file's columns that the types reported by DuckDB omit. */
 #ifndef KL_CLI_COPY_ARROW_H
 #define KL_CLI_COPY_ARROW_H
 

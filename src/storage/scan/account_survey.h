@@ -11,7 +11,7 @@ struct kl__account_survey {
     struct kl_kv *store;
     struct kl_snapshot *snap;
     const struct kl__users_reader *reader;
-    struct kl_slice id_prefix; /* of all users for whom the reader may act */
+    struct kl_slice id_prefix; /* the reader may act only for users whose ids start with this text */
 
     enum { KL__SURVEY_READING, KL__SURVEY_SORTED, KL__SURVEY_ABANDONED } state;
     size_t n_lookups;
