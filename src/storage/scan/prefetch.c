@@ -89,22 +89,22 @@ static bool is_within(struct kl_iter *it, struct kl_slice partition) {
  * scan then reports. */
 static bool copy_rows(struct kl__prefetcher *p, struct kl_iter *it, struct kl_slice partition) {
     struct kl__prefetched *result = &p->result;
-    size_t n_keys = 0, used = 0;
-    result->n = 0;
+    size_t n_keys = 0;
+    result->n = result->bytes = 0;
     result->newest_seq = 0;
     for (kl_iter_advance(it, partition); is_within(it, partition); kl_iter_next(it)) {
         const struct kl_slice bytes = kl_iter_value(it);
         const int64_t seq = kl_key_row_seq(kl_iter_key(it));
         struct kl_row_head head;
-        if (++n_keys > KL_LEN(result->rows) || bytes.len > ROWS_BYTES - used ||
+        if (++n_keys > KL_LEN(result->rows) || bytes.len > ROWS_BYTES - result->bytes ||
             kl_row_head(bytes, seq, &head) != KL_OK) {
             return false;
         }
         result->newest_seq = seq;
         if (!head.tombstone) {
-            memcpy(p->bytes + used, bytes.ptr, bytes.len);
-            result->rows[result->n++] = (struct kl__prefetched_row){seq, kl_slice(p->bytes + used, bytes.len)};
-            used += bytes.len;
+            const char *copy = memcpy(p->bytes + result->bytes, bytes.ptr, bytes.len);
+            result->rows[result->n++] = (struct kl__prefetched_row){seq, kl_slice(copy, bytes.len)};
+            result->bytes += bytes.len;
         }
     }
     return true;

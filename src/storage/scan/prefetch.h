@@ -10,7 +10,7 @@
 /* All rows of one partition. */
 struct kl__prefetched {
     int64_t newest_seq; /* the result of kl__newest_seq; 0 if the partition has neither rows nor tombstones */
-    size_t n;
+    size_t n, bytes;    /* the number and the total size of the live rows */
     struct kl__prefetched_row {
         int64_t seq;
         struct kl_slice bytes;

@@ -5,11 +5,13 @@
 #include "kv/dropped.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
+#include "storage/scan/prefetch.h"
 #include "topic_log/topic_log.h"
 #include "types/dropped_value.h"
 
 #define WHOLE_ROWS_BYTES ((size_t)16 << 20)
 #define WHOLE_ROWS_SHARE 16 /* the divisor of the user's memory limit, because a change holds two rows */
+#define TINY_PARTITION_BYTES 1024
 
 /* Returns true if a foreign key uses the column or may reference it. An erasure follows such values in tombstones. */
 static bool links_rows(const struct kl_table *t, size_t col) {
@@ -85,12 +87,19 @@ bool kl__may_omit_old_rows(const struct kl__dml *d) {
            d->cmd->ctx->session->agent == NULL && d->cmd->ctx->erasure == NULL;
 }
 
+/* Returns true if the history needs the old rows of a tiny partition. The commit would read a block of the store for
+ * each such partition, and the copies are smaller than the transaction's other records of it. */
+static bool keeps_old_rows(const struct kl__dml *d) {
+    const struct kl__prefetched *rows = d->cmd->prefetched;
+    return rows != NULL && rows->bytes <= TINY_PARTITION_BYTES && kl__journal_covers(d->writer, d->table);
+}
+
 void kl__omit_old_row(const struct kl__dml *d, struct kl_change *c) {
     struct kl_row_head head;
     if (c->old_row.len > 0 &&
         d->writer->drain.used > kl__whole_rows_bytes(d) && /* small commits reach live queries directly */
         c->prev_seq < KL_PROVISIONAL_SEQ &&                /* the transaction's own versions are not stored */
-        kl__may_omit_old_rows(d) && !kl_publisher_reads_values(d->writer->publisher, c) &&
+        kl__may_omit_old_rows(d) && !keeps_old_rows(d) && !kl_publisher_reads_values(d->writer->publisher, c) &&
         kl_row_head(c->new_row, c->seq, &head) == KL_OK && !head.moved) { /* observers merge the halves of a move */
         c->old_row = KL_SLICE_NONE;
     }

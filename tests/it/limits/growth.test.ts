@@ -155,3 +155,26 @@ describe('a write to the partitions of all users', { concurrency: false }, () =>
     });
   }
 });
+
+test('a large write to tiny partitions reads no row again for the history', async () => {
+  await using server = await Server.start({ config: { 'storage.durability': 'async' } });
+  const root = server.root();
+  await root.all(`${Array.from({ length: USERS }, (_, i) => `CREATE USER 'u${i}'`).join(';')};
+    CREATE TABLE filler (body TEXT)`);
+  const steps: number[] = [];
+  for (const [table, history] of Object.entries({ plain: 'off', recorded: '1 day' })) {
+    await root.all(`CREATE USER TABLE ${table} (id INT PRIMARY KEY, body TEXT) WITH (HISTORY = '${history}');
+      EXECUTE AS ALL USERS (INSERT INTO ${table} SELECT 1, CURRENT_USER)`);
+    await settle(server);
+    // The filler takes the transaction beyond the size up to which it keeps all old rows.
+    const update = `BEGIN; INSERT INTO filler SELECT repeat('x', 1000000) FROM generate_series(1, 17);
+      EXECUTE AS ALL USERS (UPDATE ${table} SET body = upper(body) WHERE TRUE); COMMIT`;
+    steps.push((await workOf(server, () => root.all(update))).threads.query);
+  }
+  assert.ok(steps[1] < steps[0] + USERS * SEEK_STEPS, `${steps.join(' and ')} steps`);
+
+  const asUser = (sql: string) => root.value(`EXECUTE AS USER 'u399' (${sql})`);
+  assert.equal(await asUser('SELECT body FROM recorded'), 'U399');
+  const inserted = await asUser('SELECT min(changed_at)::TEXT FROM system.changes');
+  assert.equal(await asUser(`SELECT body FROM recorded AS OF '${inserted}'`), 'u399');
+});
