@@ -47,6 +47,7 @@ struct kl_kv__inventory {
     enum { USABLE, MISSING, INVALID } found; /* the state of the file in an existing store */
     uint64_t newest_stored_log;              /* number of the newest log before the store was opened, or 0 */
     atomic_bool is_outdated;                 /* a log has synced bytes that the file may not list durably */
+    _Atomic int fd;                          /* the file, which stays open once it is written; -1 before that */
     /* orders the writes of the file; held to add or remove an entry; acquired before `lock` */
     pthread_mutex_t file_lock;
     pthread_mutex_t lock; /* protects the remaining fields; never held during I/O */
@@ -152,7 +153,10 @@ static bool save(struct kl_kv__inventory *inv, bool sync) {
     kl_buf_le64(&out, XXH3_64bits(body.data, body.len));
     kl_buf_slice(&out, kl_buf_view(&body));
 
-    int fd = open(inv->path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    if (inv->fd < 0) {
+        inv->fd = open(inv->path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    }
+    const int fd = inv->fd;
     if (fd < 0) {
         return !kl_path_exists(inv->path);
     }
@@ -160,9 +164,7 @@ static bool save(struct kl_kv__inventory *inv, bool sync) {
     if (!is_written) {
         inv->is_outdated = true;
     }
-    bool ok = (is_written || ftruncate(fd, 0) == 0) && (!sync || fdatasync(fd) == 0);
-    close(fd);
-    return ok;
+    return (is_written || ftruncate(fd, 0) == 0) && (!sync || fdatasync(fd) == 0);
 }
 
 void kl_kv__inventory_record(struct kl_kv__inventory *inv) {
@@ -174,12 +176,8 @@ void kl_kv__inventory_record(struct kl_kv__inventory *inv) {
     pthread_mutex_unlock(&inv->file_lock);
 
     /* The sync holds no lock, because a commit that starts a new log would wait for it. */
-    int fd = open(inv->path, O_WRONLY | O_CLOEXEC);
-    if (!is_saved || fd < 0 || fdatasync(fd) != 0) {
+    if (!is_saved || inv->fd < 0 || fdatasync(inv->fd) != 0) {
         inv->is_outdated = true;
-    }
-    if (fd >= 0) {
-        close(fd);
     }
 }
 
@@ -335,6 +333,7 @@ static enum kl_rc verify(struct kl_kv__inventory *inv, struct log_loss *ret_loss
 static struct kl_kv__inventory *inventory_new(const char *dir) {
     struct kl_kv__inventory *inv = kl_xcalloc(1, sizeof(*inv));
     inv->dir = dir;
+    inv->fd = -1;
     inv->path = kl_xprintf("%s/INVENTORY", dir);
     pthread_mutex_init(&inv->file_lock, NULL);
     pthread_mutex_init(&inv->lock, NULL);
@@ -395,6 +394,9 @@ bool kl_kv__inventory_newest_log(struct kl_kv__inventory *inv, struct kl_kv__lis
 void kl_kv__inventory_free(struct kl_kv__inventory *inv) {
     if (inv != NULL) {
         kl_kv__inventory_record(inv);
+        if (inv->fd >= 0) {
+            close(inv->fd);
+        }
         pthread_mutex_destroy(&inv->file_lock);
         pthread_mutex_destroy(&inv->lock);
         free(inv->files);
