@@ -3,10 +3,11 @@
  * original length.
  *
  * If the buffer is full during decompression, zlib writes the next byte to a spare byte. The buffer grows only if that
- * byte is actually produced, so output that is exactly as large as the limit succeeds. No state; any thread. */
+ * byte is actually produced, so output that is exactly as large as the limit succeeds. Any thread. */
 #include "base/text.h"
 
 #include <libdeflate.h>
+#include <pthread.h>
 #include <stdlib.h>
 #include <zlib.h>
 
@@ -45,13 +46,31 @@ static void provide_input(struct kl_slice *in, z_stream *z) {
     }
 }
 
+static pthread_key_t compressor_key;
+
+static void free_compressor(void *c) { libdeflate_free_compressor(c); }
+
+static void create_key(void) { KL_MUST(pthread_key_create(&compressor_key, free_compressor) == 0); }
+
+/* Returns the thread's compressor, or NULL if there is no memory for it. It has about 200 kB. */
+static struct libdeflate_compressor *thread_compressor(void) {
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, create_key);
+    struct libdeflate_compressor *c = pthread_getspecific(compressor_key);
+    if (c == NULL) {
+        c = libdeflate_alloc_compressor(1);
+        KL_MUST(pthread_setspecific(compressor_key, c) == 0);
+    }
+    return c;
+}
+
 /* Uses libdeflate, which is two to nine times as fast as zlib. The gain is largest for short inputs, where zlib's setup
  * dominates. */
 enum kl_rc kl_gzip(struct kl_slice in, struct kl_buf *out) {
     if (out->failed) {
         return KL_E_TOO_LARGE;
     }
-    struct libdeflate_compressor *c = libdeflate_alloc_compressor(1);
+    struct libdeflate_compressor *c = thread_compressor();
     size_t space = libdeflate_gzip_compress_bound(c, in.len), start = out->len;
     /* Compress into a temporary buffer rather than `out`, because the worst-case compressed size is several times the
      * actual size. */
@@ -59,7 +78,6 @@ enum kl_rc kl_gzip(struct kl_slice in, struct kl_buf *out) {
     if (packed) {
         kl_buf_append(out, packed, libdeflate_gzip_compress(c, in.ptr, in.len, packed, space));
     }
-    libdeflate_free_compressor(c);
     free(packed);
     if (!packed || out->failed) {
         out->len = start;
