@@ -342,7 +342,10 @@ test('a user with read-only access to a table never blocks its writers', { list:
   }
 });
 
-test('a function call does not exempt other statements from the transaction timeout', async () => {
+// A shard that moves after the clock has jumped makes the request start again, with a new timeout.
+test('a function call does not exempt other statements from the transaction timeout', {
+  singleGroup: 'server internals',
+}, async () => {
   const clock = adjustableClock();
   const config = { 'execution.transaction_timeout_ms': 200_000, 'execution.statement_timeout_ms': 3_600_000 };
   await using own = await Server.start({ config, env: { ...clock.env, ...replaceableFaults } });
