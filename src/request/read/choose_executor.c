@@ -193,14 +193,41 @@ static bool may_group_many(struct kl__run *r, const struct kl_plan *p) {
            !is_native_distinct_faster(p->select) && estimate_rows(r, p->table) >= GROUPED_ROWS;
 }
 
+/* Returns the number of archived rows that DuckDB would read directly from their files, or 0 if it would not. Few rows
+ * are read through cached blocks. Files hold neither past nor uncommitted rows, and a native live query tracks the rows
+ * that it depends on. */
+static uint64_t rows_in_files(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
+    struct kl_err ignored = {0};
+    uint64_t rows;
+    if (r->as_of != NULL || r->writer != NULL || r->reads != NULL || p->policy_filter != NULL || p->table == NULL ||
+        !kl_table_is_stored(p->table) || p->table->per_user != NULL ||
+        !kl__may_have_segments(r->engine, p->table->id) ||
+        kl__cached_partition_size(r->engine->cache.partitions, p->table, r->ctx.session->user) > 0) {
+        return 0;
+    }
+    struct kl__partition at = {.engine = r->engine,
+        .table = p->table,
+        .scope = kl_table_scope(p->table, r->ctx.session->user, r->engine->user_shards),
+        .filter_ranges = kl__path_ranges(r->engine, p->table, &p->access, ev, NULL)};
+    return kl__archived_rows(&at, &rows, &ignored) == KL_OK && rows >= KL__DIRECT_ROWS ? rows : 0;
+}
+
+/* Returns the budget of a query that follows a key or index until enough rows have passed its filter. If they are so
+ * rare that all archived rows must be tested, DuckDB does that faster. */
+static uint64_t ordered_walk_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
+    const bool walks = p->access.ordered && kl_access_reads_entries(&p->access);
+    const uint64_t rows = walks ? rows_in_files(r, p, ev) : 0;
+    return rows > 0 ? rows * KL_COST_ROW : UINT64_MAX;
+}
+
 /* For a cached table with a filter, the native executor tries first: it filters faster, and the number of matching rows
  * is known only after running the filter. */
-uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
+uint64_t kl__single_table_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
     if (p->table == NULL || !kl__may_accelerate(r, p) || !kl__run_may_wait(r)) {
         return UINT64_MAX;
     }
     if (p->select->stages == NULL) {
-        return p->select->n_order > 0 || p->select->n_aggs > 0 ? UNTIL_MEMORY_IS_FULL : UINT64_MAX;
+        return p->select->n_order > 0 || p->select->n_aggs > 0 ? UNTIL_MEMORY_IS_FULL : ordered_walk_budget(r, p, ev);
     }
     uint64_t budget = UNTIL_MEMORY_IS_FULL;
     if (!kl_plan_hides_rows(p) && may_group_many(r, p)) {
@@ -266,33 +293,15 @@ static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
            kl__cached_partition_size(r->engine->cache.partitions, p->table, r->ctx.session->user) <= KL__LOOP_SCAN_ROWS;
 }
 
-/* Returns true if the query scans enough archived rows for DuckDB to read their files directly. Fewer rows are read
- * through cached blocks. */
-static bool has_many_archived(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    const struct kl_access_path *a = &p->access;
-    bool few = p->policy_filter != NULL || a->search != NULL || a->pk != NULL || kl_access_reads_entries(a) ||
-               (a->ordered && p->select->limit != NULL);
-    struct kl_err ignored = {0};
-    uint64_t rows;
-    if (p->table == NULL || !kl_table_is_stored(p->table) || p->table->per_user != NULL || few ||
-        !kl__may_have_segments(r->engine, p->table->id) ||
-        kl__cached_partition_size(r->engine->cache.partitions, p->table, r->ctx.session->user) > 0) {
-        return false;
-    }
-    struct kl__partition at = {.engine = r->engine,
-        .table = p->table,
-        .scope = kl_table_scope(p->table, r->ctx.session->user, r->engine->user_shards),
-        .filter_ranges = kl__path_ranges(r->engine, p->table, a, ev, NULL)};
-    return kl__archived_rows(&at, &rows, &ignored) == KL_OK && rows >= KL__DIRECT_ROWS;
-}
-
 static bool is_duckdb_forced(const struct kl__run *r, const struct kl_plan *p) {
     return r->engine->options.executor == KL_EXECUTOR_DUCKDB && kl__may_accelerate(r, p);
 }
 
-/* Files hold neither past nor uncommitted rows, and a native live query tracks the rows that it depends on. */
 static bool should_read_files(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    return r->as_of == NULL && r->writer == NULL && r->reads == NULL && has_many_archived(r, p, ev);
+    const struct kl_access_path *a = &p->access;
+    bool reads_few =
+        a->search != NULL || a->pk != NULL || kl_access_reads_entries(a) || (a->ordered && p->select->limit != NULL);
+    return !reads_few && rows_in_files(r, p, ev) > 0;
 }
 
 bool kl__duckdb_filters_faster(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
@@ -304,7 +313,7 @@ bool kl__starts_in_duckdb(struct kl__run *r, const struct kl_plan *p, struct kl_
         return false;
     }
     /* DuckDB needs much more memory for a large sort than a sort in a file does. */
-    return is_duckdb_forced(r, p) || kl__groups_budget(r, p, ev) == 0 ||
+    return is_duckdb_forced(r, p) || kl__single_table_budget(r, p, ev) == 0 ||
            (!kl__sorts_in_file(r, p) && should_read_files(r, p, ev));
 }
 

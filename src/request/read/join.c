@@ -162,7 +162,7 @@ static enum kl_rc run_buffered(struct kl__run *r, const struct kl_select *order,
     return rc;
 }
 
-enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
+enum kl_rc kl__read_buffered(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
     struct kl_eval *ev, struct kl_err *err) {
     return ev->budget->limit > 0 ? run_buffered(r, sel, rows, to, ev, err) : KL_E_COSTLY;
 }

@@ -30,9 +30,9 @@ bool kl__may_accelerate(const struct kl__run *r, const struct kl_plan *p);
 /* Returns the cost that the native executor may spend on a plan before the query restarts: in the query pool if it was
  * on the event loop, or in DuckDB if it was in the pool. Returns UINT64_MAX if the query cannot restart. */
 uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, const struct kl_plan *p);
-/* Returns how many rows a single-table plan may group natively before the query restarts in DuckDB. Returns 0 if DuckDB
+/* Returns the cost that a single-table plan may spend natively before the query restarts in DuckDB. Returns 0 if DuckDB
  * should run it immediately, or UINT64_MAX if there is no limit. */
-uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev);
+uint64_t kl__single_table_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev);
 /* Returns true if a query in the pool should run in DuckDB without trying the native executor first. */
 bool kl__starts_in_duckdb(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev);
 
@@ -63,9 +63,9 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
 /* Calls `fn` while ev can run the steps and subqueries of in->plan. Their budget is unlimited. */
 enum kl_rc kl__with_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, kl_query_fn *fn,
     void *ctx, struct kl_err *err);
-/* Runs a grouping query over one table within ev->budget, and returns KL_E_COSTLY if it is exceeded. Does not
+/* Runs a query over one table within ev->budget, and returns KL_E_COSTLY if it is exceeded. Does not
  * close the source. */
-enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
+enum kl_rc kl__read_buffered(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
     struct kl_eval *ev, struct kl_err *err);
 
 /* ---- read.c ---- */

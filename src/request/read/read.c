@@ -229,14 +229,18 @@ static enum kl_rc run_select(
         .policy_filter = p->policy_filter,
         .arena = scratch,
         .filter_ranges = &first};
+    kl__eval_init(r, b, scratch, &ev);
+    struct kl_budget budget = {.limit = r->fallback_cost == 0 ? kl__single_table_budget(r, p, &ev) : UINT64_MAX};
+    /* The scan spends the budget of a query that only filters. Otherwise the executor spends it. */
+    const bool only_filters = p->select->stages == NULL && p->select->n_order + p->select->n_aggs == 0;
+    ev.budget = budget.limit != UINT64_MAX && only_filters ? &budget : NULL;
     if (p->table == NULL) {
         src = kl__scan_dual();
     } else {
         if (r->reads != NULL) { /* this is independent of how much of the table is read */
-            kl__eval_init(r, b, scratch, &ev);
             kl_reads_record(&ev, p->table, p->policy_filter, scan.tombstones ? NULL : &p->access, 0);
         }
-        enum kl_rc opened = open_table(r, b, p->table, &p->access, &scan, &src, err);
+        enum kl_rc opened = open_counted(r, p->table, &p->access, &scan, &ev, &src, err);
         if (opened != KL_OK) {
             /* Opening an index search already reads rows, and a row written with a newer schema than the plan's looks
              * corrupt. Before reporting corruption, check whether the plan is stale. */
@@ -258,12 +262,11 @@ static enum kl_rc run_select(
         .top_n_range = &first,
     };
     kl__eval_init(r, b, scratch, &ev);
-    struct kl_budget budget = {.limit = r->fallback_cost == 0 ? kl__groups_budget(r, p, &ev) : UINT64_MAX};
     ev.budget = budget.limit != UINT64_MAX ? &budget : NULL;
-    bool may_send_early = ev.budget != NULL && p->select->stages != NULL;
+    bool may_send_early = ev.budget != NULL && (p->select->stages != NULL || only_filters);
     enum kl_rc rc;
     if (may_send_early) {
-        rc = kl__read_groups(r, p->select, src, to, &ev, err);
+        rc = kl__read_buffered(r, p->select, src, to, &ev, err);
     } else {
         limits.external_sort = kl__file_sort_new(r, p->select, to, &ev);
         bool samples = r->fallback_cost == 0 && kl__sorts_in_file(r, p) && kl__duckdb_filters_faster(r, p, &ev);

@@ -15,8 +15,9 @@ static bool is_candidate(const struct kl_binder *b) {
         return plan->n_steps > 0;
     }
     bool sorts_all = sel->n_order > 0 && sel->limit == NULL;
+    bool may_test_all = path->ordered && path->n_eq == 0 && path->residual != NULL && sel->limit != NULL;
     return b->ctx->executor == KL_EXECUTOR_DUCKDB ||
-           (path->pk == NULL && (sel->stages != NULL || sorts_all || !kl_access_reads_entries(path)));
+           (path->pk == NULL && (sel->stages != NULL || sorts_all || may_test_all || !kl_access_reads_entries(path)));
 }
 
 /* Prints q and sets plan->duck. The plan takes references to the scanned tables. */

@@ -367,6 +367,15 @@ enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struc
     return scan_tiers(kl__partition_of(e, scan), scan, ret, err);
 }
 
+void kl__project_archived(struct kl_source *source, const struct kl_parquet_projection *projection) {
+    const struct tiers *t = source->next == tiers_next ? KL_CONTAINER_OF(source, struct tiers, source) : NULL;
+    for (size_t i = 0; t != NULL && i < KL_LEN(t->parts); i++) {
+        if (t->parts[i] != NULL && t->parts[i]->next == cold_next) {
+            KL_CONTAINER_OF(t->parts[i], struct cold_scan, base.source)->projection = projection;
+        }
+    }
+}
+
 /* ---- visiting raw rows ---- */
 
 static struct kl_slice current_row_bytes(struct kl_source *s) {

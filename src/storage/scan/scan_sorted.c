@@ -8,6 +8,7 @@
 #include "storage/scan/deterministic.h"
 #include "storage/scan/path_entries.h"
 #include "storage/scan/path_stats.h"
+#include "storage/scan/projection.h"
 #include "storage/scan/scan_internal.h"
 
 #define MAX_ROWS 2000000
@@ -55,6 +56,20 @@ static enum kl_rc collect_row(struct kl_sink *sink, const struct kl_val *unused,
     return KL_OK;
 }
 
+/* Lists the table's columns among the scan's slots. */
+static enum kl_rc projection_of(
+    const struct kl_scan *scan, struct kl_arena *arena, struct kl_parquet_projection *ret, struct kl_err *err) {
+    uint16_t *cols = KL_ARENA_ARRAY(arena, uint16_t, scan->n_slots);
+    KL_TRY_ALLOC(cols != NULL, err);
+    *ret = (struct kl_parquet_projection){.table = scan->table, .cols = cols};
+    for (size_t i = 0; i < scan->n_slots; i++) {
+        if (scan->slots[i] >= 0) {
+            cols[ret->n_cols++] = (uint16_t)scan->slots[i];
+        }
+    }
+    return KL_OK;
+}
+
 /* Reads the rows by an unordered access path or a partition scan, and adds those that pass the residual filter to the
  * sort heap. */
 static enum kl_rc collect_rows(
@@ -68,11 +83,16 @@ static enum kl_rc collect_rows(
         .filter = residual != NULL && !kl__scan_is_deterministic(scan) ? residual->test : NULL};
     const struct kl_select_limits limits = {.until = scan->until != NULL ? *scan->until : (struct kl_deadline){0}};
     struct kl_source *rows;
+    struct kl_parquet_projection projection;
     uint64_t n_read = 0;
+    KL_TRY(projection_of(scan, c->keys, &projection, err));
     if (c->options->found != NULL) {
         KL_TRY(kl__scan_found(e, scan, c->options->found, &rows, err));
     } else {
         KL_TRY(c->options->open(e, scan, c->options->by, ev, &rows, err));
+    }
+    if (c->options->by == NULL && scan->policy_filter == NULL) {
+        kl__project_archived(rows, &projection);
     }
     rows = scan->scanned != NULL ? kl__count_rows(rows, &n_read) : rows;
     enum kl_rc rc = kl_select_run(&select, ev, rows, &c->sink, &limits, err);

@@ -45,6 +45,36 @@ test('a LIMIT does not read a block for each scattered row', async (t) => {
   await check("WHERE body LIKE '%7' LIMIT 10", endsWith('7').slice(0, 10), 200);
 });
 
+test('a LIMIT that few scattered rows reach continues with a scan of the files', async (t) => {
+  const server = await Server.start({ config: SMALL_CACHES });
+  t.after(() => server.kill());
+  const root = server.root();
+  const amy = await server.createUser('amy');
+  await root.ok('CREATE USER TABLE t (id INT PRIMARY KEY, room INT, body TEXT)');
+  for (const client of [root, amy]) {
+    await client.ok(`INSERT INTO t SELECT i * 7919 % ${ROWS}, i * 7919 % 1000, repeat('x', ${PADDING}) || i * 7919 % ${ROWS}
+      FROM generate_series(0, ${ROWS - 1}) g(i)`);
+  }
+  await flush(root, 'default.t');
+
+  // The first row is found before the scan begins, and must not be returned twice.
+  const sql = `SELECT id, substr(body, ${PADDING + 1}) FROM t WHERE room = 7 LIMIT 7`;
+  const expected = [7, 1007, 2007, 4007, 5007, 5008, 6007].map((id) => [id, `${id}`]);
+  for (const client of [root, amy]) {
+    await client.all('DELETE FROM t WHERE id = 3007; UPDATE t SET room = 7 WHERE id = 5008');
+    assert.deepEqual(await client.rows(sql), expected);
+    assert.deepEqual(
+      await client.rows(`${sql} OFFSET 14`),
+      await client.rows(sql.replace('LIMIT 7', 'AND id > 14000')),
+    );
+  }
+
+  const plan = async (explain: string) => (await root.rows(explain)).join();
+  assert.match(await plan(`EXPLAIN ANALYZE ${sql}`), /Fell back to DuckDB/);
+  assert.match(await plan(`EXECUTE AS USER 'amy' (EXPLAIN ANALYZE ${sql})`), /Abandoned after \d{3} entries/);
+  assert.doesNotMatch(await plan('EXPLAIN ANALYZE SELECT * FROM t WHERE room > 7 LIMIT 7'), /DuckDB/);
+});
+
 test('a page of a room needs few blocks, and its rows outlive the index', async (t) => {
   const ROOMS = 50;
   const server = await Server.start({ config: SMALL_CACHES });
