@@ -24,6 +24,7 @@
 #include "request/remote_rows.h"
 #include "request/settings.h"
 #include "request/steps.h"
+#include "request/txn/deferred_barrier.h"
 #include "request/user_statements.h"
 #include "sql/command/command.h"
 #include "storage/writer/locks/locks.h"
@@ -32,9 +33,9 @@
 #include "txn/open.h"
 
 typedef void stage(struct kl__run *r);
-static stage after_read_barrier, match_request, begin_request, prepare_request, check_request, fetch_remote_rows,
-    look_up_key, begin_statements, run_statements, bind_ahead, resume_statement, retry_statement, await_groups,
-    end_and_continue, end_statements;
+static stage after_read_barrier, check_caller, match_request, begin_request, prepare_request, check_request,
+    fetch_remote_rows, look_up_key, begin_statements, run_statements, bind_ahead, resume_statement, retry_statement,
+    await_groups, end_and_continue, end_statements;
 static bool admit_statement(struct kl__run *r, struct kl__stmt *s);
 static bool start_statement(struct kl__run *r, struct kl__stmt *s);
 static bool end_statement(struct kl__run *r);
@@ -82,23 +83,27 @@ void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct 
     r->sequences.broadcast = kl__broadcast;
     r->sequences.check_role = kl__check_role;
 
-    if (kl__needs_read_barrier(r)) {
-        kl__run_after_read_barrier(r, after_read_barrier);
-    } else {
+    if (!kl__needs_read_barrier(r)) {
         match_request(r);
+    } else if (kl__defer_read_barrier(r)) {
+        check_caller(r);
+    } else {
+        kl__run_after_read_barrier(r, x->forwarded, after_read_barrier);
     }
 }
 
-/* Called when the read barrier completes or fails. Checks that the client's session is still valid. */
 static void after_read_barrier(struct kl__run *r) {
+    if (r->is_caught_up) {
+        check_caller(r);
+    } else {
+        kl__run_end(r, kl_engine_read_barrier_error(r->engine, r->request->forwarded, r->err));
+    }
+}
+
+/* Checks that the commits applied since the client's authentication have not ended its session. */
+static void check_caller(struct kl__run *r) {
     struct kl_exec *x = r->request;
-    enum kl_rc rc = KL_OK;
-    if (!r->is_caught_up) {
-        rc = kl_engine_read_barrier_error(r->engine, x->forwarded, r->err);
-    }
-    if (rc == KL_OK && x->check_caller != NULL) {
-        rc = x->check_caller(x);
-    }
+    enum kl_rc rc = x->check_caller != NULL ? x->check_caller(x) : KL_OK;
     if (rc == KL_OK) {
         match_request(r);
     } else {
@@ -352,7 +357,8 @@ static bool has_default_timeout(const struct kl__run *r, const struct kl_plan *p
 }
 
 /* Binds the statement, checks that it can run in this Raft group and in its PostgreSQL transaction block, and starts
- * its clock. Opens a transaction if one is needed. Returns false if it has failed or must be bound in the pool. */
+ * its clock. Opens a transaction if one is needed. Returns false if it has failed, or must first be bound in the pool
+ * or wait for a read barrier. */
 static bool admit_statement(struct kl__run *r, struct kl__stmt *s) {
     /* The catalog may have changed since the request was prepared, even through one of its own statements. */
     enum kl_rc rc = check_before_statement(r, s);
@@ -362,6 +368,12 @@ static bool admit_statement(struct kl__run *r, struct kl__stmt *s) {
     if (kl__needs_pool(rc)) {
         r->bind_until = r->current + 1;
         bind_ahead(r);
+        return false;
+    }
+
+    if (rc == KL_OK && kl__needs_barrier_first(r, s)) {
+        r->rc = KL_OK;
+        KL_MUST(kl__deferred_barrier_start(r, run_unless_failed));
         return false;
     }
 

@@ -7,6 +7,10 @@
 
 /* Returns true if the request must wait for a read barrier before it is bound (read_barrier.c). */
 bool kl__needs_read_barrier(struct kl__run *r);
+/* Sets r->unconfirmed_term and returns true if the request is a write that can start before its barrier. */
+bool kl__defer_read_barrier(struct kl__run *r);
+/* Returns true if the request's barrier was deferred, but must precede the bound statement after all. */
+bool kl__needs_barrier_first(const struct kl__run *r, const struct kl__stmt *s);
 /* Opens a transaction if the statement is split into pieces or needs its own, unless one is open (atomic.c). */
 enum kl_rc kl__begin_pieces(struct kl__run *r, const struct kl__stmt *s);
 /* Starts work that must be atomic as a transaction, and returns true. Returns false for any other work (atomic.c). */

@@ -2,9 +2,14 @@
 #include "catalog/system_ids.h"
 #include "engine/exec.h"
 #include "raft/members.h"
+#include "raft/term.h"
+#include "request/migration/backfill.h"
+#include "request/txn/stages.h"
 #include "request/user_statements.h"
+#include "request/write_reach.h"
 #include "sql/lex/lex.h"
 #include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
 
 #define SQL_BYTES_MAX 8192
 
@@ -126,6 +131,47 @@ static bool can_skip_read_barrier(struct kl_raft *c, const struct kl_exec *x) {
 
 bool kl__needs_read_barrier(struct kl__run *r) {
     return !can_skip_read_barrier(r->engine->cluster, r->request) && !is_status_query(r);
+}
+
+/* Returns true if the text begins like a write. It examines tokens, because most other requests should not be bound
+ * before their barrier. */
+static bool looks_like_write(struct kl_slice sql) {
+    struct kl_lexer lexer;
+    struct kl_tok t;
+    kl_sql__scan_init(&lexer, kl_slice_head(sql, SQL_BYTES_MAX));
+    kl_sql__scan(&lexer, &t);
+    return kl_slice_ieq_str(t.text, "insert") || kl_slice_ieq_str(t.text, "update") ||
+           kl_slice_ieq_str(t.text, "delete") || kl_slice_ieq_str(t.text, "merge");
+}
+
+bool kl__defer_read_barrier(struct kl__run *r) {
+    const struct kl_exec *x = r->request;
+    bool commits_at_once = x->n_parts == 1 && x->describe == NULL && x->transaction_id.len == 0 && !x->block.begun;
+    /* Files, hooks and the audit entry for acting as another user are not part of the statement's log entry. */
+    bool has_other_effects = x->feed != NULL || x->has_uploads || x->commit_hook != NULL || x->role.len > 0;
+    /* A group's log does not order the data and the idempotency keys of the other groups. */
+    if (!commits_at_once || has_other_effects || kl__is_sharded(r->engine)) {
+        return false;
+    }
+
+    /* Safety does not depend on the recent quorum. Without one, the commit would probably have an unknown outcome,
+     * whereas a request that waits for its barrier can still be forwarded. */
+    if (kl_raft_has_recent_quorum(r->engine->cluster) && looks_like_write(x->parts[0].sql)) {
+        r->unconfirmed_term = kl_raft_serving_term(r->engine->cluster);
+    }
+    return r->unconfirmed_term != 0;
+}
+
+bool kl__needs_barrier_first(const struct kl__run *r, const struct kl__stmt *s) {
+    if (r->unconfirmed_term == 0) {
+        return false;
+    }
+    const struct kl_plan *p = s->bound.plan;
+    return r->n_stmts != 1 || !kl_plan_is_dml(p) ||
+           r->retries > 0 ||                        /* kl__deferred_barrier_check may have rejected the first attempt */
+           !kl__table_is_transactional(p->table) || /* STREAM rows are not in the log */
+           kl__write_reach(s) != KL__REACH_ONE ||   /* a write for several users can start a job */
+           kl__backfill_may_be_partial(r, p);       /* its record has a commit of its own */
 }
 
 /* If this node is a follower that is too far behind and a leader is known, the error is KL_E_NOT_LEADER, so that the

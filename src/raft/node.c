@@ -355,6 +355,8 @@ void kl__node_after_event(struct kl_raft *c) {
     /* A read under the lease skips the read barrier, so the store must first have the commits of earlier leaders. */
     bool serves = c->delivery.engine_term && applied >= c->delivery.leader_ready_index;
     atomic_store(&c->shared.lease_ms, serves ? lease_end_ms(c) : 0);
+    atomic_store(&c->shared.serving_term, serves ? c->delivery.engine_term : 0);
+    atomic_store(&c->shared.recent_quorum_ms, serves ? kl__core_lease_ms(c->core) : 0);
 
     /* The writer wakes this thread after an entry only if something here waits for its progress. */
     bool is_throttled = c->delivery.unapplied_bytes >= UNAPPLIED_MAX;

@@ -244,6 +244,8 @@ struct kl__node_shared {
     _Atomic bool holds_log;            /* cluster; `durable` must not advance, because a repair needs later entries */
     _Atomic uint64_t first_wanted;     /* any; first entry that backups still need; see kl_raft_retain_log */
     _Atomic int64_t lease_ms;          /* cluster; until this time, the leader may serve reads without a read barrier */
+    _Atomic uint64_t serving_term;     /* cluster; the result of kl_raft_serving_term */
+    _Atomic int64_t recent_quorum_ms;  /* cluster; until this time, kl_raft_has_recent_quorum is true */
     _Atomic uint64_t offered_term;     /* cluster; the last term for which a leader has asked this node to run, or 0 */
     _Atomic int64_t leader_since_ms;   /* cluster; kl_clock_mono_ms time at which this node became leader, or 0 */
     _Atomic int64_t balance_until_ms;  /* any; end of the period in which clients are rebalanced */

@@ -2,6 +2,7 @@
 #include "raft/members.h"
 #include "raft/node.h"
 #include "raft/rejection.h"
+#include "raft/term.h"
 
 void kl_raft_state(struct kl_raft *c, struct kl_raft_state *ret) {
     pthread_mutex_lock(&c->published.lock);
@@ -62,3 +63,9 @@ enum kl_rc kl__node_not_leader(struct kl_raft *c, struct kl_err *err) {
 }
 
 bool kl_raft_has_lease(const struct kl_raft *c) { return kl__now_ms() < atomic_load(&c->shared.lease_ms); }
+
+uint64_t kl_raft_serving_term(const struct kl_raft *c) { return atomic_load(&c->shared.serving_term); }
+
+bool kl_raft_has_recent_quorum(const struct kl_raft *c) {
+    return kl__now_ms() < atomic_load(&c->shared.recent_quorum_ms);
+}

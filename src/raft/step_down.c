@@ -21,9 +21,11 @@ void kl__node_finish_proposal(struct kl_raft *c, enum kl_rc result) {
 }
 
 void kl__node_step_down(struct kl_raft *c) {
-    /* Readers test the lease on their own threads, so it ends at once, whereas the role change waits in the writer's
-     * mailbox. */
+    /* Readers test the lease and the term on their own threads, so these end at once, whereas the role change waits in
+     * the writer's mailbox. */
     atomic_store(&c->shared.lease_ms, 0);
+    atomic_store(&c->shared.serving_term, 0);
+    atomic_store(&c->shared.recent_quorum_ms, 0);
     if (c->delivery.engine_term) {
         c->ops->role(c->ctx, false, c->delivery.engine_term);
         c->delivery.engine_term = 0;

@@ -15,6 +15,7 @@
 #include "request/marks.h"
 #include "request/notices.h"
 #include "request/settings.h"
+#include "request/txn/deferred_barrier.h"
 #include "request/write_reach.h"
 #include "sql/settings/migration.h"
 #include "storage/writer/locks/locks.h"
@@ -136,11 +137,16 @@ static void close_key(struct kl__run *r) {
     kl__run_to_loop(r, end_after_closing);
 }
 
+static void end_after_barrier(struct kl__run *r);
+
 /* Releases the request's resources, detaches or rolls back its transaction, and calls its `done` callback with the
  * final result. */
 static void end_run(struct kl__run *r, enum kl_rc rc) {
+    r->rc = rc;
+    if (kl__deferred_barrier_start(r, end_after_barrier)) {
+        return;
+    }
     if (rc != KL_OK && kl__idempotency_must_close(r)) {
-        r->rc = rc;
         rc = kl__run_to_pool(r, close_key);
         if (rc == KL_OK) {
             return;
@@ -163,7 +169,9 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
     if (r->open != NULL) {
         rc = kl__run_detach_open(r, rc);
     }
-    if (rc != KL_OK && r->idempotency != NULL) {
+    if (r->unconfirmed_term != 0) { /* the notices and a stored response may come from outdated data */
+        kl_buf_clear(&x->notices->entries);
+    } else if (rc != KL_OK && r->idempotency != NULL) {
         rc = kl__idempotency_after_failure(r, rc);
     }
     kl__run_release_statements(r);
@@ -175,6 +183,8 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
     x->rc = x->err.rc = rc;
     x->done(x);
 }
+
+static void end_after_barrier(struct kl__run *r) { end_run(r, r->rc); }
 
 void kl__run_end(struct kl__run *r, enum kl_rc rc) {
     end_run(r, kl_charge_prefer_error(r->request->charge, rc, r->err));

@@ -137,6 +137,9 @@ struct kl__run {
     const struct kl__stmt *nested_steps; /* the steps of a routine's data-modifying WITH while it runs, or NULL */
     /* in a cluster, true if this node has applied everything that was committed when the request arrived */
     bool is_caught_up;
+    /* the leader's term in which a write has started without a read barrier, until it is confirmed; otherwise 0 */
+    uint64_t unconfirmed_term;
+    void (*after_barrier)(struct kl__run *r); /* callback passed to kl__deferred_barrier_start */
     bool has_awaited_feed; /* with several Raft groups, true once the request has waited for global data */
     bool has_global_data;  /* outside group 0, true if SHARED tables are current enough for the request */
     int missing_group;     /* the group that did not respond during the last such wait, or -1 */
@@ -194,8 +197,8 @@ void kl__run_enter(struct kl__run *r);
 /* Posts `step` to the request's event loop. May be called on any thread. */
 void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r));
 /* Posts `step` to the event loop after a cluster read barrier, that is, once this node has applied everything committed
- * so far. r->is_caught_up reports whether the barrier succeeded. */
-void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *r));
+ * so far. r->is_caught_up reports whether the barrier succeeded. With for_leader, it fails on a follower. */
+void kl__run_after_read_barrier(struct kl__run *r, bool for_leader, void (*step)(struct kl__run *r));
 /* Posts r->resume to the request's event loop. May be called on any thread. */
 static inline void kl__run_resume(struct kl__run *r) { kl__run_to_loop(r, r->resume); }
 /* Posts `step` to the query pool, which schedules users fairly and runs a task promptly once its deadline has passed so

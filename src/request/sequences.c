@@ -10,6 +10,7 @@
 #include "request/groups/cross_shard.h"
 #include "request/lock_wait.h"
 #include "request/steps.h"
+#include "request/txn/deferred_barrier.h"
 #include "sql/bind/bind.h"
 #include "sql/settings/settings.h"
 #include "storage/quota/unused_ids.h"
@@ -355,6 +356,7 @@ struct storing {
 
 static enum kl_rc store_next(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct storing *x = KL_CONTAINER_OF(c, struct storing, cmd);
+    KL_TRY(kl__deferred_barrier_check(x->run, w, kl__deferred_barrier_mark(w), &c->err));
     kl__counter_store(c->engine, x->run->counters.all[x->next], w->cat, s, NULL);
     return KL_OK;
 }

@@ -24,10 +24,10 @@ void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r)) {
     kl_loop_post(r->engine_loop->loop, &r->task);
 }
 
-void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *r)) {
+void kl__run_after_read_barrier(struct kl__run *r, bool for_leader, void (*step)(struct kl__run *r)) {
     r->step = step;
     r->task.run = run_step;
-    kl_raft_read_barrier(r->engine->cluster, r->engine_loop->loop, &r->task, r->request->forwarded, &r->is_caught_up);
+    kl_raft_read_barrier(r->engine->cluster, r->engine_loop->loop, &r->task, for_leader, &r->is_caught_up);
 }
 
 static void send_in_pool(struct kl__run *r) {

@@ -19,6 +19,7 @@
 #include "request/notices.h"
 #include "request/routine_host.h"
 #include "request/steps.h"
+#include "request/txn/deferred_barrier.h"
 #include "request/txn/execute.h"
 #include "request/txn/rehearsal.h"
 #include "request/txn/results.h"
@@ -90,10 +91,15 @@ static void find_notice(struct kl__run *r) {
     kl__run_to_loop(r, start_sending);
 }
 
-/* Sends the result of a write that has succeeded. The notice that other users' rows were not affected is omitted if the
- * query pool is full. */
+/* Sends the result of a write that has succeeded, unless its deferred barrier fails. The notice that other users' rows
+ * were not affected is omitted if the query pool is full. */
 static void finish_write(struct kl__run *r) {
-    if (!kl__write_may_need_notice(&r->write) || kl__run_to_pool(r, find_notice) != KL_OK) {
+    if (kl__deferred_barrier_start(r, finish_write)) {
+        return;
+    }
+    if (r->rc != KL_OK) {
+        end_write(r);
+    } else if (!kl__write_may_need_notice(&r->write) || kl__run_to_pool(r, find_notice) != KL_OK) {
         start_sending(r);
     }
 }
@@ -216,6 +222,13 @@ static enum kl_rc apply_with_triggers(struct kl__cmd *c, struct kl__writer *w, s
     /* Quotas and history cover the rows of the triggers too, so they come last. */
     KL_TRY(kl__quota_end(w, &c->err));
     return kl__journal_end(w, &r->write.change, &c->err);
+}
+
+static enum kl_rc apply_write(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct kl__run *r = KL_CONTAINER_OF(c, struct kl__run, write.cmd);
+    const size_t mark = kl__deferred_barrier_mark(w);
+    KL_TRY(kl__plan_has_triggers(r->write.bound->plan) ? apply_with_triggers(c, w, s) : kl__dml_apply(c, w, s));
+    return kl__deferred_barrier_check(r, w, mark, &c->err);
 }
 
 static bool is_closed(const struct kl__cmd *c) {
@@ -363,6 +376,7 @@ static void write_done(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(c, struct kl__run, write.cmd);
     bool in_stream = r->write.bound->plan->table->type == KL_TABLE_STREAM;
     kl__attempt_record(r->engine_loop, r->write.bound->plan, c->rc);
+    kl__deferred_barrier_note_commit(r, c);
 
     /* The writer finishes a command only after the commit of its batch, so a success can be acknowledged. */
     r->rc = c->rc;
@@ -428,7 +442,7 @@ void kl__write_start(struct kl__run *r) {
         .loop = r->engine_loop->loop,
         .shard = scope.shard,
         .is_closed = is_closed,
-        .apply = kl__plan_has_triggers(b->plan) ? apply_with_triggers : kl__dml_apply,
+        .apply = apply_write,
         .reads_batch = b->plan->table->type != KL_TABLE_STREAM,
         .finish = write_done};
 

@@ -16,6 +16,7 @@
 #include "request/migration/migration.h"
 #include "request/run.h"
 #include "request/steps.h"
+#include "request/txn/deferred_barrier.h"
 #include "request/txn/rehearsal.h"
 #include "request/txn/stages.h"
 #include "storage/writer/locks/locks.h"
@@ -149,6 +150,12 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
     return b->hold == NULL && kl__workspace_is_closed(b->ws, ret_shard);
 }
 
+static enum kl_rc commit_workspace(struct kl__run *r, struct kl__writer *w, struct kl_err *err) {
+    const size_t mark = kl__deferred_barrier_mark(w);
+    KL_TRY(kl__workspace_commit(r->optimistic->ws, w, err));
+    return kl__deferred_barrier_check(r, w, mark, err);
+}
+
 /* Locks the rows of the workspace and commits it, on a writer thread. */
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl__optimistic *b = from_command(c);
@@ -159,7 +166,7 @@ static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, st
         KL_TRY(kl__workspace_lock(b->ws, w, b->run->ctx.locker, err));
     }
 
-    enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
+    enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : commit_workspace(b->run, w, err);
     if (rc == KL_OK) {
         /* Unblock other commits to the write's partitions now, so that other users do not wait for the response. */
         kl__txn_hold_end(b->hold);
@@ -173,6 +180,7 @@ static void commit_done(struct kl_task *t) {
         from_command(KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl__cmd, task), struct kl__txn_command, cmd));
     b->rc = b->command.cmd.rc;
     b->err = b->command.cmd.err;
+    kl__deferred_barrier_note_commit(b->run, &b->command.cmd);
     finish_attempt(b->run);
 }
 

@@ -32,6 +32,7 @@
 #include "request/groups/validation.h"
 #include "request/idempotency.h"
 #include "request/steps.h"
+#include "request/txn/deferred_barrier.h"
 #include "request/txn/on_commit.h"
 #include "request/txn/rehearsal.h"
 #include "request/write_reach.h"
@@ -115,6 +116,7 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
     }
     KL_TRY(rc);
 
+    const size_t mark = kl__deferred_barrier_mark(w);
     if (r->open != NULL) { /* optimistic.c has taken the locks of any other workspace */
         KL_TRY(kl__workspace_lock(x->ws, w, r->ctx.locker, err));
     }
@@ -129,6 +131,7 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         KL_TRY(kl__quota_end(w, err));
         KL_TRY(kl__journal_end(w, &x->change, err));
     }
+    KL_TRY(kl__deferred_barrier_check(r, w, mark, err));
 
     /* The hook's records and the stored response join the same commit as the rows, so a crash preserves all of them or
      * none. */
@@ -333,6 +336,7 @@ static void command_done(struct kl_task *t) {
     struct kl__txn *x = KL_CONTAINER_OF(c, struct kl__txn, command);
     struct kl__run *r = x->run;
     r->rc = c->cmd.rc;
+    kl__deferred_barrier_note_commit(r, &c->cmd);
     if (x->stage == KL__STAGE_SHORT) {
         record_attempt(x, r->rc);
     }
@@ -410,6 +414,11 @@ static void end_transaction(struct kl__run *r) {
     struct kl__txn *x = r->txn;
     if (x->validation != NULL) {
         kl__validation_end(&x->validation, end_transaction);
+        return;
+    }
+
+    bool has_succeeded = r->rc == KL_OK || r->rc == KL_E_END; /* an error waits until the request ends */
+    if (has_succeeded && kl__deferred_barrier_start(r, end_transaction)) {
         return;
     }
 

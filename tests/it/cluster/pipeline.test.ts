@@ -94,8 +94,8 @@ class Workload {
   }
 
   /**
-   * Runs `second` once the leader's next message has reached a follower, which is halfway through the read barrier of
-   * `first`. `second` then needs a later barrier, and reaches the writer while `first` is being replicated.
+   * Runs `second` once the leader's next message has reached a follower, which is halfway through the first round trip
+   * of `first`. If both or neither begin with a read barrier, `second` reaches the writer during the other's commit.
    */
   private async overlap<T>(first: () => Promise<T>, second = first): Promise<void> {
     const pending = first();
@@ -156,7 +156,7 @@ class Workload {
   private async type(tag: number): Promise<void> {
     await this.user.sql(`INSERT INTO p.typing VALUES (${-tag}, 0)`);
     await this.overlap(
-      () => this.client.sql(`INSERT INTO p.rooms VALUES (${tag})`),
+      () => this.client.sql(`BEGIN; INSERT INTO p.rooms VALUES (${tag}); COMMIT`),
       () => this.user.sql(`INSERT INTO p.typing VALUES (${tag}, ${tag})`),
     );
   }
@@ -283,7 +283,7 @@ test('no client sees a commit that an isolated leader loses', { list: 'test-long
 
 test('PUBLISH, ACK and STREAM writes under a policy do not stall the pipeline', { list: 'test-long' }, async (t) => {
   const links = new Links(4 * DELAY_MS);
-  // Without a lease, an isolated leader passes no request to its writer.
+  // Without a lease, an isolated leader passes only single writes of stored rows to its writer.
   const nodes = await startCluster({ config: { 'cluster.lease_reads': true } }, undefined, links);
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   const leader = await findLeader(nodes);

@@ -1,12 +1,13 @@
-// Tests that a read on a follower completes its read barrier without waiting for the leader's next heartbeat.
+// Tests which requests need a read barrier, and that a follower's barrier does not wait for the next heartbeat.
 // Also in qualify: tsan
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { Links } from '../lib/links.js';
+import { scrape } from '../lib/metrics.js';
 import type { Server } from '../lib/server.js';
 import { settle } from '../lib/settle.js';
-import { run, sync, Wire } from '../lib/wire.js';
+import { bind, execute, parse, run, sync, Wire } from '../lib/wire.js';
 
 // The heartbeat interval is the longest possible. A read that waited for a heartbeat would exceed its timeout.
 const config = {
@@ -21,6 +22,8 @@ async function roles(): Promise<{ leader: Server; others: Server[] }> {
   const leader = await findLeader(nodes);
   return { leader, others: nodes.filter((n) => n !== leader) };
 }
+
+const barriers = async (node: Server) => (await scrape(node.url)).get('cluster_read_wait_seconds_count');
 
 describe('the read barrier', { concurrency: false }, () => {
   before(async () => {
@@ -43,6 +46,63 @@ describe('the read barrier', { concurrency: false }, () => {
       await leader.root().ok(`INSERT INTO default.fresh VALUES (${id})`);
       assert.deepEqual(await others[id % 2].root().rows(`SELECT id FROM default.fresh WHERE id = ${id}`), [[id]]);
     }
+  });
+
+  test('a write needs a barrier only if it commits nothing', async () => {
+    const { leader, others } = await roles();
+    const root = leader.root();
+    await leader.createUser('writer', 'dba');
+    await root.all(`CREATE TABLE notes (id SERIAL PRIMARY KEY, n INT UNIQUE); CREATE TABLE copies (n INT);
+      CREATE FUNCTION copy_note() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN INSERT INTO copies VALUES (NEW.n); PERFORM pg_notify('notes', 'changed'); RETURN NULL; END $$;
+      CREATE TRIGGER copy_note AFTER UPDATE ON notes FOR EACH ROW EXECUTE FUNCTION copy_note()`);
+    const [wire, relayed] = await Promise.all([leader, others[0]].map((at) => Wire.connect(at, { user: 'writer' })));
+    const insert = (n: number) => `INSERT INTO notes (n) VALUES (${n})`;
+    const withKey = (sql: string) => root.post('/v1/api/sql', { sql }, { 'idempotency-key': sql });
+    const counted = async (send: () => Promise<unknown>) => {
+      const before = await barriers(leader);
+      await send();
+      return (await barriers(leader)) - before;
+    };
+
+    await wire.exec(parse(insert(5), 'prepared'), sync); // describing a statement needs a barrier
+    const commits = [
+      () => root.ok(insert(1)),
+      () => withKey(insert(2)),
+      () => others[0].root().ok(insert(3)),
+      () => wire.rows(insert(4)),
+      () => wire.exec(bind([], 'prepared'), execute(), sync),
+      () => relayed.rows(insert(6)),
+      () => root.ok('INSERT INTO notes (n) SELECT max(n) + 1 FROM notes'),
+      () => root.ok('UPDATE notes SET n = 8 WHERE n = 7'),
+      () => root.ok('DELETE FROM notes WHERE n = 8'),
+      () => withKey('DELETE FROM notes WHERE n = 8'), // commits its response
+    ];
+    for (const send of commits) assert.equal(await counted(send), 0, String(send));
+
+    const noCommits = [
+      () => root.ok('DELETE FROM notes WHERE n = 8'),
+      () => root.fail(insert(1)),
+      () => root.fail('INSERT INTO missing VALUES (1)'),
+      () => withKey(insert(2)),
+    ];
+    for (const send of noCommits) assert.equal(await counted(send), 1, String(send));
+    assert.deepEqual((await root.rows('SELECT n FROM notes ORDER BY n')).flat(), [1, 2, 3, 4, 5, 6]);
+
+    // A notification without a row has no log entry, so its statement runs again after the barrier.
+    await root.all(`CREATE FUNCTION skip_copy() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN RAISE NOTICE 'skipped'; PERFORM pg_notify('copies', 'skipped'); RETURN NULL; END $$;
+      CREATE TRIGGER skip_copy BEFORE INSERT ON copies FOR EACH ROW EXECUTE FUNCTION skip_copy()`);
+    await wire.rows('LISTEN copies');
+    const messages: string[] = [];
+    assert.equal(await counted(async () => messages.push(...(await wire.exec('INSERT INTO copies VALUES (1)')))), 1);
+    messages.push(...(await wire.exec('SELECT 1')));
+    assert.deepEqual(messages.filter((m) => /^(A|N|C INSERT)/.test(m)).toSorted(), [
+      'A copies skipped',
+      'C INSERT 0 0',
+      'N 00000',
+    ]);
+    for (const each of [wire, relayed]) each.close();
   });
 
   test('set_config() needs no barrier, unless a commit could affect it', async () => {

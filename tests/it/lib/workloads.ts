@@ -80,12 +80,13 @@ export function connect(
 const REJECTED = ['CLUSTER_UNAVAILABLE', 'NOT_LEADER', 'DISK_FULL'];
 const IN_DOUBT = ['COMMIT_UNKNOWN', 'FORWARD_FAILED'];
 
-async function send(client: Client, sql: string): Promise<Reply | 'refused' | 'unknown'> {
+/** Returns the response if the statement has succeeded, or has failed with the SQLSTATE `expected`. */
+async function send(client: Client, sql: string, expected?: string): Promise<Reply | 'refused' | 'unknown'> {
   const reply = await client.sql(sql).catch((error: NodeJS.ErrnoException) => {
     assert.ok(isNetworkError(error), error);
     return error.code === 'ECONNREFUSED' ? 'refused' : 'unknown';
   });
-  if (typeof reply !== 'string' && reply.http === 200) {
+  if (typeof reply !== 'string' && (reply.http === 200 || (expected && reply.error?.sqlstate === expected))) {
     return reply;
   }
   await backOff();
@@ -102,9 +103,60 @@ async function send(client: Client, sql: string): Promise<Reply | 'refused' | 'u
 
 const CALLS_OF_A_REGISTER = 60;
 
+type Effect = Pick<Call, 'found' | 'missed' | 'wrote'>;
+
+interface RegisterOperation {
+  sql: string;
+  /** The SQLSTATE of an error that depends on the register's value. */
+  sqlstate?: string;
+  /** What the operation may have done if there is no response. Absent if it never changes the register. */
+  unanswered?: Effect;
+  answered(reply: Reply): Effect;
+}
+
+/** Returns the possible operations on a register. `wrote` is a new value, and `expected` an earlier one or 0. */
+function registerOperations(id: number, wrote: number, expected: number): RegisterOperation[] {
+  const [table, key] = ['default.registers', `WHERE id = ${id}`];
+  const read = (sql: string): RegisterOperation => ({
+    sql,
+    answered: ({ results }) => ({ found: (results[0].rows![0]?.[0] ?? 0) as number }),
+  });
+  const swap = (sql: string, found: number, to: number, sqlstate?: string): RegisterOperation => ({
+    sql,
+    sqlstate,
+    unanswered: { found, wrote: to },
+    answered: ({ error, results }) => (error || results[0].row_count === 0 ? { missed: found } : { found, wrote: to }),
+  });
+  const insert = `INSERT INTO ${table} VALUES (${id}, ${wrote})`;
+  const unconditional = [
+    read(`SELECT value FROM ${table} ${key}`),
+    read(`SELECT value FROM ${table} ${key}`),
+    read(`UPDATE ${table} SET value = value ${key} RETURNING value`),
+    {
+      sql: `${insert} ON CONFLICT (id) DO UPDATE SET value = ${wrote}`,
+      unanswered: { wrote },
+      answered: () => ({ wrote }),
+    },
+    swap(insert, 0, wrote, '23505'),
+  ];
+  if (expected === 0) {
+    return unconditional;
+  }
+  return [
+    ...unconditional,
+    swap(`UPDATE ${table} SET value = ${wrote} ${key} AND value = ${expected}`, expected, wrote),
+    swap(`DELETE FROM ${table} ${key} AND value = ${expected}`, expected, 0),
+    {
+      sql: `UPDATE ${table} SET value = value + 0 / (value - ${expected}) ${key}`,
+      sqlstate: '22012',
+      answered: ({ error }) => (error ? { found: expected } : { missed: expected }),
+    },
+  ];
+}
+
 /**
  * Returns a workload of reads, writes and compare-and-set operations on single rows through all nodes, which must be
- * linearizable. A missing row has the value 0.
+ * linearizable. That includes the writes that change no row or fail. A missing row has the value 0.
  */
 export async function registers(context: WorkloadContext): Promise<Workload> {
   const clients = clientsOf(context);
@@ -116,28 +168,16 @@ export async function registers(context: WorkloadContext): Promise<Workload> {
   async function step(client: Client): Promise<void> {
     const id = Math.floor(begun++ / CALLS_OF_A_REGISTER);
     const history = (histories[id] ??= []);
-    const [wrote, expected] = [++values, seen];
-    const kind = context.random.pick(expected ? ['read', 'read', 'write', 'swap'] : ['read', 'write']);
-    let sql = `SELECT value FROM default.registers WHERE id = ${id}`;
-    if (kind === 'swap') {
-      sql = `UPDATE default.registers SET value = ${wrote} WHERE id = ${id} AND value = ${expected}`;
-    } else if (kind === 'write') {
-      sql = `INSERT INTO default.registers VALUES (${id}, ${wrote}) ON CONFLICT (id) DO UPDATE SET value = ${wrote}`;
-    }
+    const operation = context.random.pick(registerOperations(id, ++values, seen));
     const start = ++ticks;
-    const reply = await send(client, sql);
+    const reply = await send(client, operation.sql, operation.sqlstate);
     const call = { start, end: reply === 'unknown' ? Infinity : ++ticks, at: client.url };
-    const result = typeof reply === 'string' ? undefined : reply.results[0];
-    if (reply === 'refused' || (kind === 'read' && !result)) {
-      return;
-    }
-    if (kind === 'read') {
-      seen = (result!.rows![0]?.[0] ?? 0) as number;
-      history.push({ ...call, found: seen });
-    } else if (kind === 'swap') {
-      history.push(result?.row_count === 0 ? { ...call, missed: expected } : { ...call, found: expected, wrote });
-    } else {
-      history.push({ ...call, wrote });
+    if (typeof reply !== 'string') {
+      const effect = operation.answered(reply);
+      seen = effect.wrote ?? effect.found ?? seen;
+      history.push({ ...call, ...effect });
+    } else if (reply === 'unknown' && operation.unanswered) {
+      history.push({ ...call, ...operation.unanswered });
     }
   }
 
