@@ -2,7 +2,7 @@
 #include "request/steps.h"
 #include "base/fault.h"
 #include "os/pool_limits.h"
-#include "raft/api.h"
+#include "storage/writer/read_barrier.h"
 #include "storage/writer/turns.h"
 #include "txn/command_turn.h"
 #include "txn/open.h"
@@ -27,7 +27,7 @@ void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r)) {
 void kl__run_after_read_barrier(struct kl__run *r, bool for_leader, void (*step)(struct kl__run *r)) {
     r->step = step;
     r->task.run = run_step;
-    kl_raft_read_barrier(r->engine->cluster, r->engine_loop->loop, &r->task, for_leader, &r->is_caught_up);
+    kl_engine_read_barrier(r->engine_loop, &r->task, for_leader, &r->is_caught_up);
 }
 
 static void send_in_pool(struct kl__run *r) {

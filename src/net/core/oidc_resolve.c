@@ -12,6 +12,7 @@
 #include "modules/users/provision.h"
 #include "oidc/former_accounts.h"
 #include "oidc/link.h"
+#include "storage/writer/read_barrier.h"
 
 #include <stdlib.h>
 
@@ -43,7 +44,7 @@ static void await_account(struct kl_task *t) {
         return;
     }
     t->run = finish_task;
-    kl_raft_read_barrier(kl_engine_cluster(in->loop->net->options.engine), in->loop->loop, t, false, &in->caught_up);
+    kl_engine_read_barrier(in->loop->engine, t, false, &in->caught_up);
 }
 
 /* Creates the account or updates its email address. If an update fails, the token is still valid, and the next request

@@ -2,12 +2,11 @@
  * when the request arrived, such as the creation of the token's user. A single server and a leader that holds its lease
  * need no barrier. Statements wait in the engine, which knows which of them need to; WebSocket messages wait in
  * ws_messages.c. */
+#include "storage/writer/read_barrier.h"
 #include "net/core/feed_wait.h"
 
-static struct kl_raft *cluster_of(const struct kl_net__loop *l) { return kl_engine_cluster(l->net->options.engine); }
-
 bool kl_net__loop_is_caught_up(const struct kl_net__loop *l) {
-    struct kl_raft *c = cluster_of(l);
+    struct kl_raft *c = kl_engine_cluster(l->net->options.engine);
     return !c || kl_raft_has_lease(c);
 }
 
@@ -36,7 +35,7 @@ void kl_net__when_caught_up(struct kl_net__request *r, void (*next)(struct kl_ne
         r->turn.task.run = on_barrier_done;
         kl_net__request_hold(r);
         bool needs_leader = r->forwarded && !r->head.upgrade; /* any node serves a proxied WebSocket */
-        kl_raft_read_barrier(cluster_of(r->loop), r->loop->loop, &r->turn.task, needs_leader, &r->caught_up);
+        kl_engine_read_barrier(r->loop->engine, &r->turn.task, needs_leader, &r->caught_up);
     }
 }
 

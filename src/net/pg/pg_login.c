@@ -11,6 +11,7 @@
 #include "cluster/sharding/sharding.h"
 #include "net/pg/pg.h"
 #include "request/user_statements.h"
+#include "storage/writer/read_barrier.h"
 
 #include <stdlib.h>
 
@@ -162,7 +163,7 @@ static void start_read_barrier(struct kl_task *t) {
     struct kl_net__pg_login *in = KL_CONTAINER_OF(t, struct kl_net__pg_login, task);
     struct kl_net__loop *l = in->connection->loop;
     t->run = choose_challenge;
-    kl_raft_read_barrier(kl_engine_cluster(l->net->options.engine), l->loop, t, false, &in->caught_up);
+    kl_engine_read_barrier(l->engine, t, false, &in->caught_up);
 }
 
 void kl_net__pg_find_account(void *ctx, struct kl_slice user) {

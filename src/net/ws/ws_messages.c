@@ -12,6 +12,7 @@
 #include "net/core/routing.h"
 #include "net/ws/ws.h"
 #include "request/user_statements.h"
+#include "storage/writer/read_barrier.h"
 
 #include <stdlib.h>
 
@@ -743,7 +744,7 @@ static void start_read_barrier(struct kl_task *t) {
     }
     struct kl_net__loop *l = q->ws->transport.loop;
     q->barrier.run = on_barrier_done;
-    kl_raft_read_barrier(kl_engine_cluster(l->net->options.engine), l->loop, &q->barrier, false, &q->caught_up);
+    kl_engine_read_barrier(l->engine, &q->barrier, false, &q->caught_up);
 }
 
 /* Starts the barrier. In a Raft group other than 0, first catches up with the global data, if group 0 is available. */

@@ -1,8 +1,10 @@
 /* The engine's query pool, and its threads for index builds and for the partition cache. Also manages the private state
  * of each event loop and query thread. */
 #include "storage/writer/pool.h"
+#include "raft/read_queue.h"
 #include "sql/plan/plan.h"
 #include "storage/writer/duckdb_pool.h"
+#include "storage/writer/read_barrier.h"
 
 #include <stdlib.h>
 
@@ -91,6 +93,7 @@ struct kl_engine_loop *kl_engine_loop_new(struct kl_engine *e, struct kl_loop *l
     struct kl_engine_loop *l = kl_xcalloc(1, sizeof(*l));
     l->engine = e;
     l->loop = loop;
+    l->reads = kl_read_queue_new(loop);
     l->cache = kl_plan_cache_new(e->options.plan_cache_entries);
     kl_arena_init(&l->scratch, (size_t)64 << 20);
     l->rows = kl__row_cache_new(e->options.row_cache_bytes / KL_MAX(1u, kl_cpu_count()));
@@ -104,12 +107,17 @@ struct kl_engine_loop *kl_engine_loop_new(struct kl_engine *e, struct kl_loop *l
 void kl_engine_loop_free(struct kl_engine_loop *l) {
     if (l != NULL) {
         remove_loop(l);
+        kl_read_queue_free(l->reads);
         kl_plan_cache_free(l->cache);
         kl_arena_deinit(&l->scratch);
         kl__row_cache_free(l->rows);
         kl_cat_release(l->cat);
         free(l);
     }
+}
+
+void kl_engine_read_barrier(struct kl_engine_loop *l, struct kl_task *t, bool for_leader, bool *ret_ok) {
+    kl_read_queue_add(l->reads, l->engine->cluster, t, for_leader, ret_ok);
 }
 
 /* ---- accessors ---- */

@@ -8,6 +8,7 @@ struct kl_engine_loop {
     struct kl_engine *engine;
     struct kl_engine_loop *next; /* next entry in engine->activity.loops; protected by engine->activity.loops_lock */
     struct kl_loop *loop;
+    struct kl_read_queue *reads; /* the requests that wait for a read barrier; see raft/read_queue.h */
     struct kl_plan_cache *cache;
     struct kl_arena scratch;
     struct kl__row_cache *rows;

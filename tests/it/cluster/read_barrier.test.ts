@@ -5,6 +5,7 @@ import { after, before, describe, test } from 'node:test';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { Links } from '../lib/links.js';
 import { scrape } from '../lib/metrics.js';
+import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { settle } from '../lib/settle.js';
 import { bind, execute, parse, run, sync, Wire } from '../lib/wire.js';
@@ -14,6 +15,7 @@ const config = {
   'cluster.heartbeat_interval_ms': 10_000,
   'cluster.replication_timeout_ms': 9000,
   'cluster.election_timeout_ms': 60_000,
+  'server.workers': 1,
 };
 const links = new Links();
 let nodes: Server[];
@@ -103,6 +105,30 @@ describe('the read barrier', { concurrency: false }, () => {
       'N 00000',
     ]);
     for (const each of [wire, relayed]) each.close();
+  });
+
+  test('concurrent reads share a barrier, but not one that was sent before they arrived', async () => {
+    const { leader, others } = await roles();
+    const [follower] = others;
+    const untilWaiting = (count: number) =>
+      eventually(async () => assert.equal((await scrape(follower.url)).get('http_requests_in_progress'), count + 1));
+    const read = () => follower.root().value('SELECT n FROM counter');
+    await leader.root().all('CREATE TABLE counter (n INT); INSERT INTO counter VALUES (0)');
+    await read();
+    const before = await barriers(follower);
+
+    // The leader responds to the first barrier before the update, but the follower receives that only afterward.
+    links.block([nodes.indexOf(leader) + 1], [nodes.indexOf(follower) + 1]);
+    const first = read();
+    await untilWaiting(1);
+    await leader.root().ok('UPDATE counter SET n = 1 WHERE true');
+    const later = Array.from({ length: 20 }, read);
+    await untilWaiting(21);
+    links.heal();
+
+    assert.deepEqual(new Set(await Promise.all(later)), new Set([1]));
+    await first;
+    assert.equal((await barriers(follower)) - before, 2);
   });
 
   test('set_config() needs no barrier, unless a commit could affect it', async () => {
