@@ -1,7 +1,8 @@
 /* Listeners and event loops, and their startup and shutdown.
  *
- * Each loop has its own listening socket on the same address (SO_REUSEPORT), so the kernel distributes connections and
- * each connection stays on one loop.
+ * Each loop has its own listening socket on the same address (SO_REUSEPORT). The kernel chooses one by a hash, which
+ * often puts a few busy clients on the same loop, so accepted connections are given to the loops in turn. A connection
+ * then stays on its loop.
  *
  * Shutdown has these steps: stop closes the listeners and WebSockets and disables keep-alive; the engine completes the
  * accepted requests and their responses are sent; finish closes idle connections and ends each loop when it has no
@@ -71,15 +72,9 @@ static bool count_address(struct kl_net *n, const struct kl_ip *ip, _Atomic uint
     return true;
 }
 
-/* Serves an accepted socket. Closes it and returns false if a connection or descriptor limit has been reached. */
-static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockaddr *peer) {
+/* Serves an accepted socket. Closes it and returns false if the server has too many connections. */
+static bool admit_connection(struct kl_net__loop *l, int fd, const struct kl_ip *ip, _Atomic uint32_t *same_address) {
     struct kl_net *n = l->net;
-    struct kl_ip ip;
-    _Atomic uint32_t *same_address;
-    if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) || !count_address(n, &ip, &same_address)) {
-        close(fd);
-        return false;
-    }
     kl_net__holders_make_space(n);
 
     /* A full server must still accept the statements that other nodes forward. It is not known yet whether a
@@ -96,11 +91,48 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
     if (count >= n->options.max_connections + NODE_CONNECTIONS) {
         kl_net__conns_evict(l);
     }
-    struct kl_net__conn *c = kl_net__conn_open(l, fd, &ip, same_address);
+    struct kl_net__conn *c = kl_net__conn_open(l, fd, ip, same_address);
     if (c != NULL && !c->loopback && !c->is_over_limit) {
-        kl_net__holder_reset(&c->transport, &ip);
+        kl_net__holder_reset(&c->transport, ip);
     }
     return c != NULL;
+}
+
+/* A new connection on its way to the event loop that will serve it. */
+struct handover {
+    struct kl_task task;
+    struct kl_net__loop *loop;
+    int fd;
+    struct kl_ip ip;
+    _Atomic uint32_t *same_address; /* see count_address */
+    bool in_process;                /* the other end belongs to this process, so no limit applies */
+};
+
+static void on_handover(struct kl_task *t) {
+    kl_autofree struct handover *h = KL_CONTAINER_OF(t, struct handover, task);
+    struct kl_net__loop *l = h->loop;
+    if (!h->in_process) {
+        kl_count(admit_connection(l, h->fd, &h->ip, h->same_address) ? &l->counts.accepted : &l->counts.refused, 1);
+        return;
+    }
+    struct kl_net__conn *c = kl_net__conn_open(l, h->fd, &h->ip, NULL);
+    if (c != NULL) {
+        c->in_process = true;
+    }
+}
+
+/* Gives a connection to the loop whose turn it is. That loop has not ended if the caller is still listening, because
+ * all loops stop listening before the first one finishes. Any thread. */
+static void hand_over(struct kl_net *n, const struct handover *connection) {
+    struct handover *h = kl_xmalloc(sizeof *h);
+    *h = *connection;
+    h->task.run = on_handover;
+    h->loop = &n->loops[n->n_assigned++ % n->n_loops];
+    if (kl_loop_is_current(h->loop->loop) && !h->in_process) {
+        on_handover(&h->task);
+    } else {
+        kl_loop_post(h->loop->loop, &h->task);
+    }
 }
 
 /* Accepts a batch of connections. Pauses if resources are exhausted, because the listener would stay readable. */
@@ -117,8 +149,16 @@ static void on_connections(uv_poll_t *poll, int status, int events) {
             }
             return;
         }
-        bool is_admitted = admit_connection(l, fd, (struct sockaddr *)&peer);
-        kl_count(is_admitted ? &l->counts.accepted : &l->counts.refused, 1);
+
+        /* These limits are checked here, so that they also bound the sockets that wait for a busy loop. */
+        struct handover h = {.fd = fd};
+        if (kl_ip_from_sockaddr((struct sockaddr *)&peer, &h.ip) && !kl_process_fd_is_reserved(fd) &&
+            count_address(l->net, &h.ip, &h.same_address)) {
+            hand_over(l->net, &h);
+        } else {
+            close(fd);
+            kl_count(&l->counts.refused, 1);
+        }
     }
 }
 
@@ -132,32 +172,14 @@ static void start_accepting(struct kl_task *t) {
     }
 }
 
-/* The server's end of a connection from this process, on its way to an event loop. */
-struct handover {
-    struct kl_task task;
-    struct kl_net__loop *loop;
-    int fd;
-};
-
-static void on_handover(struct kl_task *t) {
-    struct handover *h = KL_CONTAINER_OF(t, struct handover, task);
-    struct kl_ip loopback;
-    KL_MUST(kl_ip_parse(KL_S("127.0.0.1"), &loopback));
-    struct kl_net__conn *c = kl_net__conn_open(h->loop, h->fd, &loopback, NULL);
-    if (c != NULL) {
-        c->in_process = true;
-    }
-    free(h);
-}
-
 enum kl_rc kl_net_connect(struct kl_net *n, int *ret_fd, struct kl_err *err) {
     int fds[2];
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, fds) != 0) {
         return kl_fail(err, KL_E_IO, "cannot create a socket pair: %s", strerror(errno));
     }
-    struct handover *h = kl_xmalloc(sizeof *h);
-    *h = (struct handover){.task.run = on_handover, .loop = &n->loops[n->n_in_process++ % n->n_loops], .fd = fds[0]};
-    kl_loop_post(h->loop->loop, &h->task);
+    struct handover h = {.fd = fds[0], .in_process = true};
+    KL_MUST(kl_ip_parse(KL_S("127.0.0.1"), &h.ip));
+    hand_over(n, &h);
     *ret_fd = fds[1];
     return KL_OK;
 }

@@ -260,7 +260,7 @@ struct kl_net {
     unsigned n_loops;
     const char *_Atomic host; /* like `port`, the address of kl_net_listen */
     _Atomic int port;
-    _Atomic unsigned n_in_process;                 /* number of calls of kl_net_connect, which selects the next loop */
+    _Atomic unsigned n_assigned;                   /* number of connections so far, which selects the next loop */
     struct kl_limiter *requests, *auths, *signups; /* rate limiters; usable from any thread */
     struct kl_limiter *invalid_tokens; /* on WebSockets; separate, so that they do not block password logins */
     struct kl_net__query_rates {
