@@ -6,7 +6,7 @@
 //
 // KILLS is the number of leader kills, and CUTS the number of network partitions. A count of 0 skips that part. The
 // argument `forwarding` measures only the CPU time of forwarded writes, in KL_BENCH_ROUNDS (3) rounds.
-// The argument `lease` measures only what cluster.lease_reads saves.
+// The argument `lease` measures only what read barriers cost, against a single server and cluster.lease_reads.
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -24,6 +24,7 @@ const counts = onlyForwarding || onlyLease ? [1, process.env.KL_BENCH_ROUNDS ?? 
 const [seconds, rounds, kills, cuts] = counts.map(Number) as [number, number, number, number];
 const CLIENTS = 20; // clients of the server that is cut off from the network, each with one live query
 const INSERTS = 500; // for each of 64 clients, in one measurement of CPU time
+const SELECTS = 2000;
 const table = "CREATE TABLE default.w (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')";
 const dir = makeTempDir();
 const run = async (program: string, ...args: string[]) =>
@@ -241,15 +242,24 @@ async function cutOff(): Promise<void> {
   await Promise.all(nodes.map((n) => n.stop()));
 }
 
-/** Compares requests at a leader that asks a quorum with those at one that relies on its lease. */
+/**
+ * Compares requests at a single server, at a leader that asks a quorum, and at one that relies on its lease. The CPU
+ * time is that of all servers, for one request.
+ */
 async function compareLease(): Promise<void> {
   for (let round = 0; round < rounds; round++) {
-    for (const name of ['quorum', 'lease']) {
-      const nodes = await startCluster({ binary, config: { 'cluster.lease_reads': name === 'lease' } });
-      const target = await Target.create(name, await findLeader(nodes));
+    for (const name of ['alone', 'quorum', 'lease']) {
+      const config = { 'cluster.lease_reads': name === 'lease' };
+      const nodes = name === 'alone' ? [await Server.start({ binary })] : await startCluster({ binary, config });
+      const target = await Target.create(name, name === 'alone' ? nodes[0]! : await findLeader(nodes));
+      const cpuMs = () => nodes.reduce((sum, node) => sum + node.cpuMs(), 0);
       for (const mode of ['select', 'insert'] as const) {
         for (const clients of [1, 64]) {
-          console.log(`cluster-${mode}${clients}.${name} ${await target.load(mode, clients)}`);
+          const requests = mode === 'select' ? SELECTS : INSERTS;
+          const before = cpuMs();
+          const line = await target.load(mode, clients, requests);
+          const cpuUs = ((cpuMs() - before) * 1000) / (clients * requests);
+          console.log(`cluster-${mode}${clients}.${name} ${line} cpu_us=${cpuUs.toFixed(1)}`);
         }
       }
       await Promise.all(nodes.map((n) => n.stop()));
