@@ -155,7 +155,7 @@ async function untilQuiet(server: Server): Promise<void> {
   assert.deepEqual(await jobs(`'failed'`), []);
 }
 
-/** Waits until the due list has no work. It commits each group of keys, so it is done if polls pass without a commit. */
+/** Waits until the due list has no work. It commits each group of keys, so polls must pass without a commit. */
 async function untilNothingIsDue(server: Server): Promise<void> {
   for (let before = -1; before !== (before = (await workSoFar(server)).commits);) {
     await sleep(DUE_POLLS_MS);
