@@ -241,17 +241,28 @@ static enum kl_rc rewrite_next(struct expiry *x, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Returns KL_E_NOT_FOUND if the partition has no segment. */
+static enum kl_rc find_any_segment(const struct kl__partition *p, struct kl_err *err) {
+    struct kl_key prefix;
+    kl_key_partition(&prefix, &p->scope, p->table->id);
+    const struct kl_iter_options options = {.cf = KL_CF_SEG, .prefix = kl_key_view(&prefix)};
+    return kl_kv_has(p->engine->options.store, &options, err);
+}
+
 /* Rewrites the partition's segments that need it, and schedules the next check of the others. */
 static enum kl_rc expire_partition(struct expiry *x, struct kl_err *err) {
     struct kl_engine *e = x->build.engine;
     const uint32_t table = x->build.table->id;
     KL_TRY(archive_dropped_values(&x->build, err));
     const struct kl__partition p = {.engine = e, .table = x->build.table, .scope = x->build.scope};
+    enum kl_rc rc = find_any_segment(&p, err);
+    if (rc != KL_OK) {
+        return kl_ignore_missing(rc); /* the first segment schedules its own check */
+    }
     KL_TRY(kl__needed_versions_read(&p, &x->needed, err));
 
     /* Most checks find nothing, so the lock is taken only afterward. It is released after each segment, because flushes
      * and erasures wait for it. */
-    enum kl_rc rc;
     int64_t rewritten_seq = 0;
     while ((rc = find_run(x, err)) == KL_OK) {
         if (x->run[x->n_run - 1].last_seq == rewritten_seq) { /* a concurrent write has made it due again */
