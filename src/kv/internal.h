@@ -75,6 +75,7 @@ struct kl_kv {
     _Atomic uint64_t last_bulk;
     _Atomic uint64_t snapshot_recalls, untrusted_recalls;
     _Atomic int64_t snapshot_max_age_ms;
+    atomic_uint tuned_families;       /* number of column families whose options a scrub has changed */
     _Atomic bool cancels_compactions; /* see kl_kv_cancel_compactions */
     /* false if the last call of kl_kv_trim_log reported that the write-ahead log has no reader */
     atomic_bool log_has_reader;

@@ -1,6 +1,7 @@
 /* The store's thread for periodic work. See monitor.h. */
 #include "kv/monitor.h"
 #include "kv/compaction/paced.h"
+#include "kv/compaction/sparse.h"
 #include "kv/sync.h"
 
 #include <stdlib.h>
@@ -31,10 +32,12 @@ static void sync_log(struct kl_kv *s) {
 
 static void run(struct kl_task *task) {
     struct kl_kv__monitor *m = KL_CONTAINER_OF(task, struct kl_kv__monitor, task);
+    uint64_t file_sizes[KL_CF_COUNT] = {0};
     for (; !kl_mailbox_closed(&m->stop); kl_mailbox_wait(&m->stop, 1, INTERVAL_MS)) {
         kl_kv__poll_pacing(m->store);
         sync_log(m->store);
         kl_kv__inventory_record(m->store->inventory);
+        kl_kv__poll_file_sizes(m->store, file_sizes);
     }
 }
 

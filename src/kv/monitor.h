@@ -1,5 +1,6 @@
 /* The store's thread for periodic work that must not wait behind jobs: about once a second, it syncs the log and
- * the inventory (inventory.c), and decides whether to suspend pacing (compaction/paced.h). Internal to kv/. */
+ * the inventory (inventory.c), decides whether to suspend pacing (compaction/paced.h), and adapts the size of new files
+ * (compaction/sparse.h). Internal to kv/. */
 #ifndef KL_KV_MONITOR_H
 #define KL_KV_MONITOR_H
 

@@ -82,7 +82,8 @@ rocksdb_options_t *kl_kv__family_options(enum kl_cf cf, rocksdb_cache_t *cache, 
     /* A Bloom filter on the memtable avoids searching it for rows that have already been flushed. */
     rocksdb_options_set_memtable_prefix_bloom_size_ratio(o, f->bloom);
     rocksdb_options_set_memtable_whole_key_filtering(o, 1);
-    rocksdb_options_set_target_file_size_base(o, KL_KV__FILE_BYTES);
+    rocksdb_options_set_target_file_size_base(o, KL_KV__FILE_BYTES_MIN); /* see kl_kv__poll_file_sizes */
+    rocksdb_options_set_max_compaction_bytes(o, KL_KV__COMPACTION_BYTES);
     /* Rows of all users arrive interleaved, so each level 0 compaction rewrites much of the next level. Fewer, larger
      * compactions are cheaper: with 16 files instead of 8, the server does 20% less work for the same INSERTs. */
     rocksdb_options_set_level0_file_num_compaction_trigger(o, KL_KV__LEVEL0_TRIGGER);

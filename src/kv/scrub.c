@@ -344,9 +344,8 @@ static enum kl_rc compact_family(struct scrubbing *x, enum kl_cf cf, struct kl_e
     x->is_once |= rocksdb_property_int(s->db, "rocksdb.num-running-compactions", &running) == 0 && running == 0;
     KL_TRY(pause_ms(0, x->stop, err));
 
-    __attribute__((cleanup(kl_kv__sparse_end))) struct kl_kv__sparse sparse =
-        kl_kv__sparse_begin(s, cf, !ranges->is_whole_store);
     const bool is_entire = is_scrubbed_entirely(cf, ranges);
+    __attribute__((cleanup(kl_kv__sparse_end))) struct kl_kv__sparse sparse = kl_kv__sparse_begin(s, cf, is_entire);
     if (sparse.is_settled && is_entire && kl_kv__sparse_compact_changes(&sparse, x->position, keep_file, x)) {
         return KL_OK;
     }

@@ -2,7 +2,7 @@
  * rewrites every file there between the first and the last new key. A few new keys would thus rewrite nearly all data.
  * A scrub avoids that in three ways:
  *
- *   small files   It divides a column family into about FILES files.
+ *   small files   It divides a column family into about FILES files, as other compactions do within narrower limits.
  *   staging       It lowers the size of the base level, so that level 0 moves into the level above the last one, in
  *                 files that each overlap about one file below. Only the files that matter move on.
  *   clean files   A compaction into the last level sets the position of a value to 0 if every snapshot sees it, and
@@ -17,11 +17,11 @@
 #include <stdlib.h>
 
 #define FILES 32 /* the files of all column families should fit into the table cache */
-#define FILE_BYTES_MIN ((uint64_t)512 << 10)
+#define FILE_BYTES_MIN ((uint64_t)128 << 10)
 #define TUNED_BYTES_MIN ((uint64_t)4 << 20) /* a smaller column family is cheap to rewrite */
 #define SETTLED_FACTOR 4                    /* size of a settled last level, relative to the other levels */
 #define FRAGMENTED_FACTOR 3                 /* number of files that causes a merge, relative to the intended one */
-#define COMPACTION_FILES 25                 /* RocksDB's default limit of a compaction, in output files */
+#define SHRINK_FACTOR 2                     /* the last level compresses better than the others */
 
 /* ---- listing files ---- */
 
@@ -110,7 +110,39 @@ static void set_sizes(const struct kl_kv__sparse *x, uint64_t file, uint64_t bas
     rocksdb_free(error);
 }
 
-struct kl_kv__sparse kl_kv__sparse_begin(struct kl_kv *s, enum kl_cf cf, bool is_partial) {
+uint64_t kl_kv__file_bytes(uint64_t family_bytes) {
+    uint64_t file_bytes = KL_KV__FILE_BYTES_MIN;
+    while (file_bytes < KL_KV__FILE_BYTES_MAX && file_bytes * FILES < family_bytes) {
+        file_bytes *= 2;
+    }
+    return file_bytes;
+}
+
+static uint64_t usual_file_bytes(struct kl_kv *s, enum kl_cf cf) {
+    return kl_kv__file_bytes(kl_kv__property(s, s->cf[cf], "rocksdb.live-sst-files-size"));
+}
+
+static void set_usual_sizes(struct kl_kv *s, enum kl_cf cf, uint64_t file_bytes) {
+    set_sizes(
+        &(struct kl_kv__sparse){.store = s, .cf = cf}, file_bytes, KL_KV__BASE_LEVEL_BYTES, KL_KV__COMPACTION_BYTES);
+}
+
+void kl_kv__poll_file_sizes(struct kl_kv *s, uint64_t sizes[static KL_CF_COUNT]) {
+    /* A change would undo a scrub's options. It also waits for the writers, and writes a file. */
+    if (s->failed || s->is_low || s->tuned_families > 0 ||
+        kl_kv__property(s, s->cf_default, "rocksdb.is-write-stopped") > 0) {
+        return;
+    }
+    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
+        const uint64_t file_bytes = usual_file_bytes(s, cf);
+        if (file_bytes != KL_MAX(sizes[cf], KL_KV__FILE_BYTES_MIN)) {
+            set_usual_sizes(s, cf, file_bytes);
+            sizes[cf] = file_bytes;
+        }
+    }
+}
+
+struct kl_kv__sparse kl_kv__sparse_begin(struct kl_kv *s, enum kl_cf cf, bool is_entire) {
     struct kl_kv__sparse x = {.store = s, .cf = cf};
     AUTO_TABLES t = list_tables(&x);
     uint64_t bytes = 0, last_bytes = 0, n_last = 0;
@@ -119,21 +151,22 @@ struct kl_kv__sparse kl_kv__sparse_begin(struct kl_kv *s, enum kl_cf cf, bool is
         last_bytes += f->level == KL_KV__LAST_LEVEL ? f->bytes : 0;
         n_last += f->level == KL_KV__LAST_LEVEL;
     }
-    if (bytes < TUNED_BYTES_MIN || bytes > FILES * KL_KV__FILE_BYTES) {
+    if (bytes < TUNED_BYTES_MIN || bytes > FILES * KL_KV__FILE_BYTES_MAX) {
         return x;
     }
 
     /* Rewriting single files never merges them, so their number can only grow. */
     const bool is_fragmented = n_last > FRAGMENTED_FACTOR * FILES && last_bytes <= KL_KV__BASE_LEVEL_BYTES;
-    const uint64_t file_bytes = KL_MAX(bytes / FILES, FILE_BYTES_MIN);
+    const uint64_t file_bytes = KL_MAX((last_bytes + (bytes - last_bytes) / SHRINK_FACTOR) / FILES, FILE_BYTES_MIN);
     x.is_tuned = true;
-    x.is_settled = is_partial && !is_fragmented && (bytes - last_bytes) * SETTLED_FACTOR < last_bytes;
+    s->tuned_families++;
+    x.is_settled = !is_fragmented && (bytes - last_bytes) * SETTLED_FACTOR < last_bytes;
     if (x.is_settled) { /* a rewritten file may grow by half before it is divided */
         set_sizes(&x, file_bytes * 3 / 2, KL_MIN(last_bytes / 2, KL_KV__BASE_LEVEL_BYTES), 2 * file_bytes);
     } else {
-        set_sizes(&x, file_bytes, KL_KV__BASE_LEVEL_BYTES, COMPACTION_FILES * KL_KV__FILE_BYTES);
+        set_sizes(&x, file_bytes, KL_KV__BASE_LEVEL_BYTES, KL_KV__COMPACTION_BYTES);
     }
-    if (is_fragmented && is_partial) {
+    if (is_fragmented && !is_entire) {
         kl_kv__compact_once(s, cf, KL_SLICE_NONE, KL_SLICE_NONE);
     }
     return x;
@@ -141,7 +174,8 @@ struct kl_kv__sparse kl_kv__sparse_begin(struct kl_kv *s, enum kl_cf cf, bool is
 
 void kl_kv__sparse_end(struct kl_kv__sparse *x) {
     if (x->is_tuned) {
-        set_sizes(x, KL_KV__FILE_BYTES, KL_KV__BASE_LEVEL_BYTES, COMPACTION_FILES * KL_KV__FILE_BYTES);
+        set_usual_sizes(x->store, x->cf, usual_file_bytes(x->store, x->cf));
+        x->store->tuned_families--;
     }
 }
 

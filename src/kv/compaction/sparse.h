@@ -1,13 +1,21 @@
-/* Lets a scrub rewrite only the table files that recent changes touch. The functions block. */
+/* Keeps table files small, and lets a scrub rewrite only those that recent changes touch. The functions block. */
 #ifndef KL_KV_COMPACTION_SPARSE_H
 #define KL_KV_COMPACTION_SPARSE_H
 
 #include "kv/internal.h"
 
 #define KL_KV__LAST_LEVEL 6
-/* The usual sizes of a compaction's output files, and of the first level below level 0. */
-#define KL_KV__FILE_BYTES ((uint64_t)32 << 20)
+/* The usual sizes of a compaction's output files, of its input, and of the first level below level 0. */
+#define KL_KV__FILE_BYTES_MIN ((uint64_t)4 << 20)
+#define KL_KV__FILE_BYTES_MAX ((uint64_t)32 << 20)
+#define KL_KV__COMPACTION_BYTES ((uint64_t)800 << 20)
 #define KL_KV__BASE_LEVEL_BYTES ((uint64_t)256 << 20)
+
+/* Returns the usual file size in a column family of that size. It is a power of two, so that it rarely changes. */
+uint64_t kl_kv__file_bytes(uint64_t family_bytes);
+/* Lets the usual size of each column family's files follow its total size. `sizes` holds the result of the previous
+ * call, and is initially zero. Call it about once a second. */
+void kl_kv__poll_file_sizes(struct kl_kv *s, uint64_t sizes[static KL_CF_COUNT]);
 
 /* The compactions of one column family during a scrub. */
 struct kl_kv__sparse {
@@ -16,9 +24,9 @@ struct kl_kv__sparse {
     bool is_tuned;   /* the column family's options differ from the usual ones */
     bool is_settled; /* the last level is large, and has most of the data */
 };
-/* Adapts the column family's options to its size, until kl_kv__sparse_end. `is_partial` is false if the caller will
- * rewrite all files. Overlapping calls can only make each other slower. */
-struct kl_kv__sparse kl_kv__sparse_begin(struct kl_kv *s, enum kl_cf cf, bool is_partial);
+/* Adapts the column family's options to its size, until kl_kv__sparse_end. `is_entire` is true if the caller will
+ * rewrite all files unless they are settled. Overlapping calls can only make each other slower. */
+struct kl_kv__sparse kl_kv__sparse_begin(struct kl_kv *s, enum kl_cf cf, bool is_entire);
 /* Restores the usual options. */
 void kl_kv__sparse_end(struct kl_kv__sparse *x);
 

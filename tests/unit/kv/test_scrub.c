@@ -1,5 +1,6 @@
 /* Tests that scrubbing removes deleted keys and values from every file of the store, including the write-ahead log. */
 #include "../sleep_hook.h"
+#include "kv/compaction/sparse.h"
 #include "kv/internal.h"
 #include "store_test.h"
 
@@ -330,6 +331,57 @@ static void deletions_above_the_last_level(void **state) {
     }
 }
 
+/* Checks that a scrub of the whole store skips the files without changes, and finds the deleted data in the others. */
+static void whole_store_keeps_clean_files(void **state) {
+    put_secret_values();
+    fill_last_level();
+    size_t before = bytes_written();
+    assert_ok(kl_kv_scrub_all(store, NULL, NULL));
+    const size_t fixed = bytes_written() - before; /* for the MANIFEST */
+    assert_in_range(fixed, 0, 8 * KL_KV__MANIFEST_BYTES);
+
+    remove_secret_values();
+    assert_true(files_with_secret() > 0);
+    before = bytes_written();
+    assert_ok(kl_kv_scrub_all(store, NULL, NULL));
+    assert_in_range(bytes_written() - before, 0, fixed + (3 << 20));
+    assert_int_equal(files_with_secret(), 0);
+}
+
+/* Checks that a scrub of the whole store finds replaced values that have reached the last level under a snapshot. */
+static void whole_store_with_deleted_values(void **state) {
+    fill_last_level();
+    put_secret_values();
+    struct kl_snapshot *snap = kl_snapshot_take(store);
+    commit(KL_CF_ROW, KL_S("u1"), KL_S("replaced"), false);
+    commit(KL_CF_META, KL_S("v1501"), KL_SLICE_NONE, true);
+    kl_kv__compact(store, store->cf[KL_CF_ROW], KL_SLICE_NONE, KL_SLICE_NONE, false);
+    kl_kv__compact(store, store->cf[KL_CF_META], KL_SLICE_NONE, KL_SLICE_NONE, false);
+    kl_snapshot_release(store, snap);
+    assert_true(files_with_secret() > 0);
+    assert_ok(kl_kv_scrub_all(store, NULL, NULL));
+    assert_int_equal(files_with_secret(), 0);
+}
+
+/* Checks that other compactions leave files that are cheap to rewrite, and that the files grow with the data. */
+static void file_size_follows_total_size(void **state) {
+    for (unsigned step = 1; step <= 2; step++) {
+        write_numbered(KL_CF_ROW, step, LARGE_VALUE_BYTES);
+        assert_ok(kl_kv__flush_all(store, NULL));
+    }
+    kl_kv__compact(store, store->cf[KL_CF_ROW], KL_SLICE_NONE, KL_SLICE_NONE, false);
+
+    const rocksdb_livefiles_t *live = rocksdb_livefiles(store->db);
+    for (int i = 0; i < rocksdb_livefiles_count(live); i++) {
+        assert_in_range(rocksdb_livefiles_size(live, i), 0, 5 << 20);
+    }
+    rocksdb_livefiles_destroy(live);
+
+    assert_int_equal(kl_kv__file_bytes(0), 4 << 20);
+    assert_int_equal(kl_kv__file_bytes(200 << 20), 8 << 20);
+    assert_int_equal(kl_kv__file_bytes(UINT64_MAX), 32 << 20);
+}
+
 static int count_nonempty_memtables(void) {
     int n = 0;
     for (int i = 0; i <= KL_CF_COUNT; i++) {
@@ -361,6 +413,9 @@ int main(void) {
         cmocka_unit_test_setup_teardown(rewrites_only_touched_files, setup, teardown),
         cmocka_unit_test_setup_teardown(large_last_level_with_deleted_values, setup, teardown),
         cmocka_unit_test_setup_teardown(deletions_above_the_last_level, setup, teardown),
+        cmocka_unit_test_setup_teardown(whole_store_keeps_clean_files, setup, teardown),
+        cmocka_unit_test_setup_teardown(whole_store_with_deleted_values, setup, teardown),
+        cmocka_unit_test_setup_teardown(file_size_follows_total_size, setup, teardown),
         cmocka_unit_test_setup_teardown(flushes_select_all_families, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_readers, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_files_of_earlier_compactions, setup, teardown),
