@@ -33,8 +33,40 @@
 #define RETRY_NS (100 * MS)
 #define TIMEOUT_NS (60000 * MS)
 
-/* The order of the lines in the file --statements. */
-enum statement { START_TYPING, SEND_MESSAGE, MARK_READ, REACT, UNREACT, SEARCH, HEARTBEAT, STATEMENTS };
+/* The order of the lines in the file --statements. Those after HEARTBEAT are null if the template lacks them. */
+enum statement {
+    START_TYPING,
+    SEND_MESSAGE,
+    MARK_READ,
+    REACT,
+    UNREACT,
+    SEARCH,
+    HEARTBEAT,
+    FOLLOW_MESSAGES,
+    FOLLOW_REACTIONS,
+    STATEMENTS
+};
+
+/* A live query that the SDK replaces with a filter, as in sdk/client/src/follow.ts. */
+struct list {
+    const char *name;
+    const char *key;    /* the text that precedes a row's message id */
+    const char *params; /* those between the room and the bound */
+    enum statement filter;
+    unsigned limit;
+};
+#define LISTS 2
+#define LIMIT_MAX 201
+static const struct list lists[LISTS] = {
+    {"messages", "{\"id\":\"", "", FOLLOW_MESSAGES, 51},
+    {"reactions", "\"message\":\"", "\"9223372036854775807\",", FOLLOW_REACTIONS, LIMIT_MAX},
+};
+
+/* A page's state of a list. */
+struct window {
+    uint64_t ids[LIMIT_MAX];   /* the highest message ids, in descending order, and then zeros */
+    unsigned changes, surplus; /* `surplus` counts the rows that have left `ids` since the last switch */
+};
 
 struct message {
     uint64_t due_ns, id;
@@ -75,6 +107,7 @@ struct page {
     uint64_t mark_ns; /* earliest time of the next read mark */
     uint64_t heartbeat_ns;
     bool has_unmarked;
+    struct window windows[LISTS];
     uint64_t inbox[ROOMS_PER_USER]; /* the number of the newest message that it shows for each of its rooms */
 };
 
@@ -84,7 +117,7 @@ static struct {
     char **statements;    /* JSON strings */
     char **subscriptions; /* the same number of subscribe messages for each room */
     size_t n_nodes, n_users, n_rooms, n_statements, n_subscriptions;
-    unsigned limit_ms, heartbeat_ms, mark_ms;
+    unsigned limit_ms, heartbeat_ms, mark_ms, min_changes, max_surplus;
     bool mark_by_id, mark_first, mark_with_key; /* see `Marks` in lib/team_chat_setup.ts */
     bool send_only;                             /* opens no pages, and sends nothing but messages */
     bool one_room;
@@ -110,6 +143,8 @@ static int pid; /* distinguishes this client's messages and keys from those of a
 static char marker[32];
 
 static unsigned pick(size_t n) { return (unsigned)((size_t)random() % n); }
+
+static bool has_statement(enum statement s) { return strcmp(cfg.statements[s], "null") != 0; }
 
 static unsigned pick_member(unsigned room) {
     return (unsigned)((room + cfg.n_rooms - pick(ROOMS_PER_USER)) % cfg.n_rooms + pick(VIEWERS) * cfg.n_rooms);
@@ -333,18 +368,70 @@ static unsigned count_outdated_inbox_rows(void) {
     return n;
 }
 
+static bool is_event(const struct kl_bench_ws_frame *f, const char *type, const char *subscription) {
+    char head[96];
+    char *end = stpcpy(stpcpy(stpcpy(head, "{\"type\":\""), type), "\",\"subscription_id\":\"");
+    stpcpy(stpcpy(end, subscription), "\"");
+    return starts_with(f, head);
+}
+
+static bool has_rows_of(const struct kl_bench_ws_frame *f, const char *subscription) {
+    return is_event(f, "change", subscription) || is_event(f, "initial_data_batch", subscription);
+}
+
+static void add_to_window(struct window *w, unsigned limit, uint64_t id) {
+    unsigned i = 0;
+    while (i < limit && w->ids[i] > id) {
+        i++;
+    }
+    if (i < limit && w->ids[i] != id) {
+        w->surplus += w->ids[limit - 1] != 0;
+        memmove(&w->ids[i + 1], &w->ids[i], (limit - 1 - i) * sizeof(id));
+        w->ids[i] = id;
+    }
+}
+
+/* Records the rows of a list's event. Switches to the filter, or moves its bound, when the SDK would. */
+static void follow(struct page *p, const struct list *l, const struct kl_bench_ws_frame *f) {
+    struct window *w = &p->windows[l - lists];
+    const char *at = f->data, *end = at + f->len;
+    while ((at = memmem(at, (size_t)(end - at), l->key, strlen(l->key))) != NULL) {
+        at += strlen(l->key);
+        add_to_window(w, l->limit, strtoull(at, NULL, 10));
+    }
+    if (!is_event(f, "change", l->name) || (++w->changes != cfg.min_changes && w->surplus < cfg.max_surplus)) {
+        return;
+    }
+
+    w->surplus = 0;
+    char bound[32] = "null", text[1024];
+    if (w->ids[l->limit - 1] != 0) {
+        snprintf(bound, sizeof(bound), "\"%" PRIu64 "\"", w->ids[l->limit - 1]);
+    }
+    snprintf(text, sizeof(text), "{\"type\":\"unsubscribe\",\"subscription_id\":\"%s\"}", l->name);
+    kl_bench_ws_send(p->sub.conn.fd, KL_WS_TEXT, text, strlen(text));
+    snprintf(text, sizeof(text),
+        "{\"type\":\"subscribe\",\"subscription\":{\"id\":\"%s\",\"sql\":%s,\"params\":[\"%" PRIu64 "\",%s%s],"
+        "\"options\":{\"deltas\":true}}}",
+        l->name, cfg.statements[l->filter], room_of(p->sub.index, 0)->id, l->params, bound);
+    kl_bench_ws_send(p->sub.conn.fd, KL_WS_TEXT, text, strlen(text));
+}
+
 /* Records the messages that a page's list receives, without parsing the JSON. Exits on an error. */
 static void on_event(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
     if (starts_with(f, "{\"type\":\"error\"")) {
         kl_bench_unexpected(f);
     }
     synced_pages += starts_with(f, "{\"type\":\"synced\"");
-    bool is_inbox = starts_with(f, "{\"type\":\"change\",\"subscription_id\":\"inbox\"") ||
-                    starts_with(f, "{\"type\":\"initial_data_batch\",\"subscription_id\":\"inbox\"");
-    if (cfg.check_inbox && is_inbox) {
+    if (cfg.check_inbox && has_rows_of(f, "inbox")) {
         on_inbox_event(s->index, f);
     }
-    if (!starts_with(f, "{\"type\":\"change\",\"subscription_id\":\"messages\"")) {
+    for (const struct list *l = lists; l < lists + LISTS; l++) {
+        if (has_statement(l->filter) && has_rows_of(f, l->name)) {
+            follow(&pages[s->index], l, f);
+        }
+    }
+    if (!has_rows_of(f, "messages")) {
         return;
     }
     unsigned bit = 1U << (s->index / cfg.n_rooms);
@@ -357,7 +444,7 @@ static void on_event(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) 
         if (n >= n_messages || m->room != s->index % cfg.n_rooms) {
             kl_bench_unexpected(f);
         }
-        if (m->awaited & bit) { /* a row can appear again when it changes or leaves the list */
+        if (m->awaited & bit) { /* a row can appear again when it changes, leaves the list or is reloaded */
             record_arrival(m, bit);
         }
     }
@@ -501,6 +588,8 @@ static void configure(int argc, char **argv) {
         KL_BENCH_INT("limit-ms", &cfg.limit_ms, 1, 60000, .needed = true),
         KL_BENCH_INT("heartbeat-ms", &cfg.heartbeat_ms, 1, 3600000, .needed = true),
         KL_BENCH_INT("mark-ms", &cfg.mark_ms, 0, 3600000, .needed = true),
+        KL_BENCH_INT("min-changes", &cfg.min_changes, 1, 1000, .needed = true),
+        KL_BENCH_INT("max-surplus", &cfg.max_surplus, 1, 1000000, .needed = true),
         KL_BENCH_FLAG("mark-by-id", &cfg.mark_by_id),
         KL_BENCH_FLAG("mark-first", &cfg.mark_first),
         KL_BENCH_FLAG("mark-with-key", &cfg.mark_with_key),

@@ -14,6 +14,7 @@ import {
   TEMPLATE_OUTPUT,
   type TemplateResults,
 } from '../../scripts/docs/benchmark_chat.js';
+import { MIN_CHANGES } from '../../sdk/client/src/follow.js';
 import { P99_MS, pageQueries } from '../../tests/it/lib/chat_load.js';
 import { eventually, sleep } from '../../tests/it/lib/random.js';
 import { type Config, releaseBinary } from '../../tests/it/lib/server.js';
@@ -37,6 +38,7 @@ const DEFAULT_PARTS = [...COST_PARTS, 'sending', ...DELIVERY_PARTS];
 const PARTS = [...DEFAULT_PARTS, 'maintenance'];
 const QUIET_MS = 100; // twice the minimum interval between a live query's evaluations
 const MESSAGES_PER_TURN = 15; // 200 pages follow another room every 30 seconds, at 100 messages per second
+const PRELOADED = ['messages', 'reactions'];
 const TYPING_MS = 4000; // until an indicator has expired
 
 /** A team with pages that measure single operations. The pages count messages without parsing them. */
@@ -72,7 +74,9 @@ class Chat extends Team {
       const { sender, room, reader } = this.workload.message(n);
       await this.send(sender, room, 2, this.variant.marks.intervalMs > 0 ? [reader, sender] : [reader]);
       if (this.variant.preloads && n % MESSAGES_PER_TURN === 0) {
-        this.sockets[n % this.workload.users].unsubscribe('preload');
+        for (const name of PRELOADED.filter((one) => one in this.variant.statements)) {
+          this.sockets[n % this.workload.users].unsubscribe(`preload ${name}`);
+        }
         await this.preload(n % this.workload.users, 2 + (n % 2));
       }
     };
@@ -103,6 +107,7 @@ class Chat extends Team {
         range(large.viewers).filter((user) => (user + n) % period === 0),
       );
       await this.untilQuiet();
+      if (n + 1 === MIN_CHANGES && this.variant.statements.follow_messages) await this.follow(id, range(large.viewers));
     };
     const largeMessage = await this.measure(large.messages, 1, send, TYPING_MS);
     const largeJoin = await this.measure(large.joins, 1, async (n) => {
@@ -144,17 +149,31 @@ class Chat extends Team {
     }
   }
 
+  /** Switches the pages' lists to the filter, as the SDK does. The small rooms get too few messages for that. */
+  private async follow(room: string, users: number[]): Promise<void> {
+    const oldest = 'SELECT id FROM team.messages WHERE room = $1 ORDER BY id DESC OFFSET 50 LIMIT 1';
+    const bound = await this.server.root().value(oldest, [room]);
+    await forEach(users, CLIENTS, (user) => {
+      this.sockets[user].unsubscribe('messages');
+      return this.subscribe(user, [['messages', [room, bound], 'follow_messages']]);
+    });
+  }
+
   /** Lets a page follow the user's room number `i`, which is not the open one. */
   private preload(user: number, i: number): Promise<void> {
     const { id } = this.rooms[this.workload.roomsOf(user)[i]];
-    return this.subscribe(user, [['preload', [id, 50]]]);
+    const queries = pageQueries(this.variant.statements, id).filter(([name]) => PRELOADED.includes(name));
+    return this.subscribe(
+      user,
+      queries.map(([name, params]) => [`preload ${name}`, params, name]),
+    );
   }
 
   /** Subscribes a page to statements, and waits for their rows. */
-  private async subscribe(user: number, queries: [string, unknown[]][]): Promise<void> {
+  private async subscribe(user: number, queries: [id: string, params: unknown[], name?: string][]): Promise<void> {
     const socket = this.sockets[user];
-    for (const [id, params] of queries) {
-      const sql = this.variant.statements[id === 'preload' ? 'messages' : id];
+    for (const [id, params, name = id] of queries) {
+      const sql = this.variant.statements[name];
       const subscription = { id, sql, params, options: { deltas: true } };
       socket.send({ type: 'subscribe', subscription });
     }

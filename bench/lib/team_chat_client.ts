@@ -7,11 +7,14 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { HEARTBEAT_MS } from '../../examples/team-chat/web/src/queries.js';
 import type { LoadRun } from '../../scripts/docs/benchmark_chat.js';
+import { MAX_SURPLUS, MIN_CHANGES } from '../../sdk/client/src/follow.js';
 import { P99_MS, pageQueries } from '../../tests/it/lib/chat_load.js';
 import { build, makeTempDir } from '../../tests/it/lib/server.js';
 import { progress, type Team, WAIT_MS } from './team_chat_setup.js';
 
 const STATEMENTS = ['start_typing', 'send_message', 'mark_read', 'react', 'unreact', 'search', 'heartbeat'];
+/** Older templates lack these. */
+const OPTIONAL_STATEMENTS = ['follow_messages', 'follow_reactions'];
 const VIEWERS = 2;
 const WINDOW = 64; // messages in progress at saturation
 
@@ -25,11 +28,12 @@ async function prepareArguments({ nodes, server, clients, variant, workload }: T
     ports: nodes.map(({ port }) => port),
     tokens: clients.slice(0, workload.users).map(({ token }) => token),
     rooms: rooms.map((row) => row.join(' ')),
-    statements: STATEMENTS.map((name) => JSON.stringify(statements[name])),
+    statements: [...STATEMENTS, ...OPTIONAL_STATEMENTS].map((name) => JSON.stringify(statements[name] ?? null)),
     subscriptions: rooms.flatMap(([id]) => pageQueries(statements, String(id)).map(subscribe)),
   };
   const dir = makeTempDir();
   const args = [`--limit-ms=${P99_MS}`, `--heartbeat-ms=${HEARTBEAT_MS}`, `--mark-ms=${marks.intervalMs}`];
+  args.push(`--min-changes=${MIN_CHANGES}`, `--max-surplus=${MAX_SURPLUS}`);
   for (const [name, lines] of Object.entries(files)) {
     writeFileSync(join(dir, name), lines.join('\n'));
     args.push(`--${name}=${join(dir, name)}`);

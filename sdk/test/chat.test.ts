@@ -697,7 +697,8 @@ async function chatBriefly(t: TestContext, nodes: Server[]) {
 
   const root = nodes[0].root();
   if (nodes.length === 1) {
-    const lists = await root.rows("SELECT shared, unshared_reason FROM system.live WHERE query LIKE '%team.messages%'");
+    const lists = await root.rows(`SELECT shared, unshared_reason FROM system.live
+      WHERE query LIKE '%team.messages%' AND query NOT LIKE '%id <=%'`); // A quotation can load before its message.
     assert.deepEqual(lists, Array(2).fill([true, null]));
   }
 
@@ -712,6 +713,8 @@ async function chatBriefly(t: TestContext, nodes: Server[]) {
     await ada.shows('.unread');
   }
   assert.ok(nMarks <= 1, `${nMarks} marks`);
+  const filters = "SELECT DISTINCT runs::int FROM system.live WHERE query LIKE '%team.messages%id >= coalesce%'";
+  await eventually(async () => assert.deepEqual(await root.rows(filters), [[0]]));
   await ada.page.getByRole('link', { name: 'Settings' }).click();
   await ben.button('Back').click();
   for (const [id] of await root.rows('SELECT id FROM team.people')) {
@@ -1327,10 +1330,9 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
 
   const logged = server.log().length;
   const maintenance = () =>
-    server.root().rows(`SELECT live_id, maintenance, fallback_reason, complete_runs FROM system.live
-      WHERE query LIKE '%team.messages%' AND user_id IN (SELECT id FROM team.people WHERE name <> 'Ada') ORDER BY 1`);
+    server.root().rows(`SELECT query LIKE '%id >= coalesce%', runs::int FROM system.live
+      WHERE query LIKE '%team.messages%' AND user_id IN (SELECT id FROM team.people WHERE name <> 'Ada')`);
   await eventually(async () => assert.equal((await maintenance()).length, 2)); // The contexts have ended.
-  const before = await maintenance();
   const question = 'Who wants to see the castle on Friday?';
 
   await step('typing indicators, replies and reactions', async () => {
@@ -1385,19 +1387,14 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
     await page.waitForFunction(() => document.querySelector('img')?.naturalWidth);
     return (await page.getAttribute('img', 'src'))!;
   };
-  await step('a photo keeps its link, and the messages are maintained incrementally', async () => {
+  await step('a photo keeps its link, and the messages arrive through a filter', async () => {
     await ben.field('Attach a file').setInputFiles(join(repository, 'docs/pictures/live.png'));
     await ben.button('Send').click();
     const link = await photoAt(cleo);
     await ada.send('Nice <img src=x> picture');
     await allRead('Nice <img src=x> picture');
     assert.equal(await photoAt(cleo), link);
-    assert.deepEqual(
-      before.map((row) => row.slice(1, 3)),
-      Array(2).fill(['join', null]),
-    );
-    const isOld = ([id]: unknown[]) => before.some(([old]) => old === id); // A page may have started to preload a room.
-    assert.deepEqual((await maintenance()).filter(isOld), before);
+    assert.deepEqual(await maintenance(), Array(2).fill([true, 0]));
     assert.doesNotMatch(server.log().slice(logged), /warn(?!.*slow)/i);
   });
 
@@ -1411,6 +1408,8 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
   });
 
   await step('loading older messages keeps the scroll position, and transfers only the new page', async () => {
+    await ben.page.reload(); // A list that follows its filter would also load its first page again.
+    await ben.reads('Nice <img src=x> picture');
     for (let pages = 1; pages <= 2; pages++) {
       const shown = (await ben.texts('article .markdown')).map((text) => text.trim());
       assert.equal(shown.length, pages * 50);

@@ -244,7 +244,7 @@ test('a page follows one unread room at a time, and shows the draft of a room th
   const { root, post, connect } = team;
   const ada = await openDevice(t, { browser, ...team }, 'ada@example.org');
   const receives = (body: string) => eventually(() => assert.ok(ada.received.includes(`"body":"${body}"`)));
-  const followed = "SELECT count(*)::int FROM system.live WHERE query LIKE '%AS reactions%'";
+  const followed = "SELECT count(*)::int FROM system.live WHERE query LIKE '%number FROM team.messages%'";
   await post('First').then(() => receives('First'));
   await post('Second', 2).then(() => receives('Second'));
   await eventually(async () => assert.equal(await root.value(followed), 1));

@@ -256,7 +256,7 @@ async function checkBehind({ post, switchDevice }: Room) {
   await shows('.unread');
   await page.addInitScript(`const { send } = WebSocket.prototype;
     WebSocket.prototype.send = function (data) {
-      if (!sessionStorage.hold || !data.includes('quote_sender')) send.call(this, data);
+      if (!sessionStorage.hold || !data.includes('number FROM team.messages')) send.call(this, data);
     }`);
   await eventually(async () => assert.match(await page.evaluate<string>(READ_CACHE), /"body":"Received"/));
   await page.evaluate("sessionStorage.hold = 'yes'; location.hash = ''");
@@ -287,6 +287,18 @@ async function checkEdits(room: Room) {
   await press(button('Save'));
   await shows('.refused :is(p, blockquote)', 'This message has been deleted, or can no longer be edited.', 'At 11');
   await press(button('Discard'));
+
+  // The list shows that a quoted message has been deleted, also in a reply that is not on the screen.
+  await post('Gone');
+  await root.ok(`INSERT INTO team.messages (room, sender, body, reply_to)
+    SELECT room, 'ben', 'Reply', id FROM team.messages WHERE body = 'Gone'`);
+  await shows('article blockquote', 'Gone');
+  await root.ok(`INSERT INTO team.messages (room, sender, body) SELECT r.id, p.id, 'Filler'
+    FROM team.rooms r, team.people p, generate_series(1, 40) WHERE p.name = 'Ada'`);
+  await reads('Filler');
+  await root.ok("DELETE FROM team.messages WHERE body = 'Gone'");
+  await shows('article blockquote', 'Deleted message');
+  await root.ok('DELETE FROM team.messages WHERE TRUE');
 
   // A draft's reply follows its message, also if that is not among the newest ones.
   await post('Regretted');

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test, type TestContext } from 'node:test';
 import { core, createClient, type Client, type Watch } from '@kalamdb/client';
+import { MAX_SURPLUS, MIN_CHANGES } from '../client/src/follow.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 
@@ -38,6 +39,10 @@ const joined = (client: Client) =>
     [1, 10],
   );
 
+const PAGED = 'SELECT id, body FROM p.messages WHERE room = $1 ORDER BY id DESC LIMIT $2';
+const FILTER = 'SELECT id, body FROM p.messages WHERE room = $1 AND id >= coalesce($2::int, 0) ORDER BY id DESC';
+const following = (client: Client) => client.watch<Message>(PAGED, [1, 10], { follow: FILTER });
+
 /** Starts a watch of 100 messages. `received.rows` counts the rows that the server sends. */
 async function open(t: TestContext, create: typeof newest) {
   await server.root().all("TRUNCATE p.messages; TRUNCATE p.rooms; INSERT INTO p.rooms VALUES (1, 'ann')");
@@ -58,10 +63,10 @@ async function open(t: TestContext, create: typeof newest) {
   const watch = create(client);
   watch.subscribe(() => undefined);
   await watch.ready();
-  return { watch, received, sent };
+  return { client, watch, received, sent };
 }
 
-for (const [name, create] of Object.entries({ table: newest, join: joined })) {
+for (const [name, create] of Object.entries({ table: newest, join: joined, follow: following })) {
   test(`${name}: only the new page is transferred, and all pages stay live`, async (t) => {
     const { watch, received } = await open(t, create);
     const first = watch.getSnapshot();
@@ -176,4 +181,82 @@ test('loadMore waits for the first page, and the pages survive changes to all so
     assert.deepEqual(ids(watch), range(1, 10));
   }
   await assert.rejects(client.watch('SELECT id FROM p.missing ORDER BY id LIMIT $1', [5]).loadMore(), /missing/);
+});
+
+/** Starts a watch with the option `follow`, and adds messages until it uses the filter. */
+async function openFollowing(t: TestContext) {
+  const opened = await open(t, following);
+  const { client, watch, sent } = opened;
+  let last = 100;
+  async function append(count = 1) {
+    await add(last + 1, last + count);
+    last += count;
+    await shows(watch, range(last - 9, last));
+  }
+  async function activate() {
+    for (let i = 0; sent.at(-1)![0] !== FILTER; i++) {
+      assert.ok(i < MIN_CHANGES);
+      await append();
+    }
+    await client[core].live.sync();
+  }
+  await activate();
+  assert.deepEqual(sent, [
+    [PAGED, 1, 11],
+    [FILTER, 1, last - 10],
+  ]);
+  return { ...opened, append, activate };
+}
+
+test('follow: the bound moves, and every snapshot is a full page', async (t) => {
+  const { watch, sent, received, append, activate } = await openFollowing(t);
+  const pages = new Set<string>();
+  watch.subscribe(({ rows, hasMore }) => pages.add(`${rows.length} ${hasMore}`));
+  for (let i = 0; i < MAX_SURPLUS; i++) await append();
+  await eventually(() => assert.deepEqual(sent.slice(2), [[FILTER, 1, 195]]));
+  await server.root().ok('DELETE FROM p.messages WHERE id > 200');
+  await shows(watch, range(191, 200));
+  assert.deepEqual(sent.at(-1), [PAGED, 1, 11]);
+  await add(201, 205);
+  await shows(watch, range(196, 205));
+
+  // The client does not receive all rows of a burst, or those that it has missed during an outage.
+  await activate();
+  const before = received.rows;
+  await append(20_000);
+  assert.ok(received.rows - before < 5000, `${received.rows - before} rows`);
+  await server.restart();
+  await append();
+  assert.deepEqual(sent.at(-1), [PAGED, 1, 11]);
+  assert.deepEqual([...pages], ['10 true']);
+});
+
+test('follow: writes, further pages and a loss of access', async (t) => {
+  const { client, watch, sent } = await openFollowing(t);
+  const seen: string[] = [];
+  const removal = watch.remove(watch.getSnapshot().rows[0]);
+  const stop = watch.subscribe(({ rows }) => seen.push(...rows.map(({ $key }) => $key)));
+  await removal;
+  await shows(watch, range(95, 104));
+  await client[core].live.sync();
+  stop();
+  assert.ok(!seen.includes('105'), 'the deleted row has returned');
+
+  // A result that is shorter than the limit has no bound.
+  await server.root().ok('DELETE FROM p.messages WHERE id > 1');
+  for (const id of range(2, 1 + MIN_CHANGES)) await add(id, id).then(() => shows(watch, range(1, id)));
+  await eventually(() => assert.deepEqual(sent.at(-1), [FILTER, 1, null]));
+  await add(2 + MIN_CHANGES, 30);
+  await shows(watch, range(21, 30));
+  await watch.loadMore();
+  assert.deepEqual([ids(watch), watch.getSnapshot().hasMore], [range(11, 30), true]);
+  await server.root().ok('DELETE FROM p.rooms WHERE id = 1');
+  await shows(watch, []);
+  assert.throws(() => client.watch(FILTER, [1, 1], { follow: FILTER }), TypeError);
+});
+
+test('follow: a logout removes the rows', async (t) => {
+  const { client, watch } = await openFollowing(t);
+  await client.logout();
+  await shows(watch, []);
 });

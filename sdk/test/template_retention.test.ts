@@ -92,7 +92,8 @@ test('the team chat deletes old messages, and keeps its previews and unread coun
   await db.retain();
   assert.deepEqual(await readInbox(), ['Active: 1, New @Ada', 'Idle: 0, null']);
   const [message, ...others] = await ada.objects(page.MESSAGES, [1, 50]);
-  assert.deepEqual([message.body, message.quote, others], ['New @Ada', null, []]);
+  assert.deepEqual([message.body, others], ['New @Ada', []]);
+  assert.deepEqual(await ada.rows(page.CONTEXT, [1, message.reply_to, 1]), []);
   for (const table of ['reactions', 'mentions']) {
     assert.deepEqual(await db.root.rows(`SELECT message FROM team.${table}`), [[message.id]], table);
   }

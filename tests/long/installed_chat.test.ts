@@ -160,7 +160,7 @@ test('the chat is installable, opens offline, and keeps its queue through a rele
 
   // The unread room is cached, and is the only one that the page follows.
   await eventually(async () => assert.match(await readCachedRows(ben.page), /The train leaves/), WAIT_MS);
-  const subscribed = "SELECT count(*) FROM system.live WHERE query LIKE '%FROM team.messages m%'";
+  const subscribed = "SELECT count(*) FROM system.live WHERE query LIKE '%number FROM team.messages%'";
   await eventually(async () => assert.equal(await root.value(subscribed), '1'), WAIT_MS);
   await screenshot(ben.page, 'inbox');
   for (const path of await listCached(ben.page)) {

@@ -10,13 +10,9 @@ ALLOW STATEMENT IF NOT EXISTS "default".auto_blocks_24be4a993e5a AS
 ALLOW STATEMENT IF NOT EXISTS "default".auto_close_if_deleted_54e99996e03c AS
   $$SELECT team.close_if_deleted($1) AS deleted$$;
 
-ALLOW STATEMENT IF NOT EXISTS "default".auto_context_08f7a505cc66 AS
-  $$SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment, m.number,
-    left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote, q.sender AS quote_sender,
-    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
-      WHERE room = m.room AND message = m.id) AS reactions
-  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
-  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT $3$$;
+ALLOW STATEMENT IF NOT EXISTS "default".auto_context_e29c95804822 AS
+  $$SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages
+  WHERE room = $1 AND id <= $2 ORDER BY id DESC LIMIT $3$$;
 
 ALLOW STATEMENT IF NOT EXISTS "default".auto_context_end_1d0b83beeff4 AS
   $$SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later$$;
@@ -33,6 +29,15 @@ ALLOW STATEMENT IF NOT EXISTS "default".auto_find_room_1aa6a2405020 AS
 ALLOW STATEMENT IF NOT EXISTS "default".auto_first_unread_35d7842a9c8b AS
   $$SELECT min(id) AS id FROM (SELECT id, number, sender FROM team.messages WHERE room = $1 ORDER BY id DESC LIMIT $3) m
   WHERE number > $2 AND sender <> CURRENT_USER()$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_follow_messages_a07eccf9fd48 AS
+  $$SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages
+  WHERE room = $1 AND id >= coalesce($2::bigint, -9223372036854775807) ORDER BY id DESC$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_follow_reactions_27e54026f8a2 AS
+  $$SELECT room, message, emoji, sender FROM team.reactions
+  WHERE room = $1 AND message <= $2 AND message >= coalesce($3::bigint, -9223372036854775807)
+  ORDER BY message DESC, emoji DESC, sender DESC$$;
 
 ALLOW STATEMENT IF NOT EXISTS "default".auto_heartbeat_29b7f89f26af AS
   $$INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = 'open'$$;
@@ -60,13 +65,9 @@ ALLOW STATEMENT IF NOT EXISTS "default".auto_mention_text_d53df6b60025 AS
 ALLOW STATEMENT IF NOT EXISTS "default".auto_mentions_4c0914552069 AS
   $$SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()$$;
 
-ALLOW STATEMENT IF NOT EXISTS "default".auto_messages_52843a60d238 AS
-  $$SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment, m.number,
-    left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote, q.sender AS quote_sender,
-    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
-      WHERE room = m.room AND message = m.id) AS reactions
-  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
-  WHERE m.room = $1 ORDER BY m.id DESC LIMIT $2$$;
+ALLOW STATEMENT IF NOT EXISTS "default".auto_messages_baed9dc7a5c7 AS
+  $$SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages
+  WHERE room = $1 ORDER BY id DESC LIMIT $2$$;
 
 ALLOW STATEMENT IF NOT EXISTS "default".auto_mute_964e848abe25 AS
   $$INSERT INTO team.mutes (room) VALUES ($1) ON CONFLICT DO NOTHING$$;
@@ -85,6 +86,10 @@ ALLOW STATEMENT IF NOT EXISTS "default".auto_push_key_986e9658dc94 AS
 
 ALLOW STATEMENT IF NOT EXISTS "default".auto_react_4c055e752083 AS
   $$INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING$$;
+
+ALLOW STATEMENT IF NOT EXISTS "default".auto_reactions_4124a8988e4e AS
+  $$SELECT room, message, emoji, sender FROM team.reactions
+  WHERE room = $1 AND message <= $2 ORDER BY message DESC, emoji DESC, sender DESC LIMIT $3$$;
 
 ALLOW STATEMENT IF NOT EXISTS "default".auto_remaining_c9bda45076e2 AS
   $$SELECT room, total, numbers FROM team.remaining$$;

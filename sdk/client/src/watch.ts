@@ -1,6 +1,7 @@
 // `watch` and `preload`: live queries as stores. Callers with the same query share one store.
 import type { AllowedSource, AllowedWatch, TableOf, WatchedTable } from './allowed.js';
 import { KalamError, notify } from './errors.js';
+import { withFilter } from './follow.js';
 import { encode } from './http.js';
 import type { SubscriptionAck } from './messages.js';
 import { createRows } from './rows.js';
@@ -19,6 +20,11 @@ export interface WatchOptions<Table extends string = string> {
   initial?: Preloaded;
   /** If true, rows consist of `KalamCellValue` cells, as in `live`, instead of plain values. */
   cells?: boolean;
+  /**
+   * For SQL that ends in `LIMIT $n`: the same query without the limit, in which `$n` is an inclusive bound for the
+   * first sort column, or NULL for all rows. While the first page changes, the watch follows this cheaper query.
+   */
+  follow?: string;
 }
 
 /** The values for `$1`, `$2` and so on in a SELECT, or the filter, order and limit for a table. */
@@ -106,15 +112,20 @@ export function createWatches(source: WatchSource, onUser?: (listener: () => voi
   );
 
   return {
-    watch: (<T>(from: string | null, query?: WatchQuery, { table, initial, cells }: WatchOptions = {}) => {
+    watch: (<T>(from: string | null, query?: WatchQuery, { table, initial, cells, follow }: WatchOptions = {}) => {
       if (from === null) {
         return idle;
       }
       const spec = { ...toSpec(from, query, table), cells };
-      const key = encode([spec, source.tokens.session]);
+      const key = encode([spec, follow, source.tokens.session]);
       let store = stores.get(key)?.deref() as Watch<T> | undefined;
       if (!store) {
-        store = createWatch<T>(source, writes, spec, initial);
+        const { limit, limitAt, filter } = spec;
+        if (follow && (limitAt === undefined || filter)) {
+          throw new TypeError('follow requires SQL with ORDER BY and LIMIT $n');
+        }
+        const live = follow ? withFilter(source.live, follow, limitAt!, limit! + 1) : source.live;
+        store = createWatch<T>(Object.create(source, { live: { value: live } }), writes, spec, initial);
         stores.set(key, new WeakRef(store as Watch<never>));
         sweep();
       }

@@ -23,6 +23,8 @@ export interface LiveQueryOptions<Table extends string = string> {
   initial?: Preloaded;
   /** The table to write to. Required for writes if the SQL names several tables. */
   table?: Table | (string & {}); // a caller's type argument keeps `Table` from being inferred
+  /** A query without a limit that keeps the first page current, as in `client.watch`. */
+  follow?: string;
 }
 
 type Query = readonly unknown[] | TableQuery;

@@ -4,7 +4,7 @@
 // viewers never reconnects, because the snapshot after a reconnection would hide a lost event.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { HEARTBEAT_MS, MARK_READ_MS } from '../../../examples/team-chat/web/src/queries.js';
+import { HEARTBEAT_MS, MARK_READ_MS, MAX_ID, REACTIONS_PAGE } from '../../../examples/team-chat/web/src/queries.js';
 import { canonical, Copy } from './copy.js';
 import { through } from './groups.js';
 import type { Client, Reply, Row } from './http.js';
@@ -81,6 +81,7 @@ export const pageQueries = (statements: Record<string, string>, room: string): [
     mutes: [],
     mentions: [],
     messages: [room, PAGE_ROWS],
+    reactions: [room, `${MAX_ID}`, REACTIONS_PAGE],
     members: [room],
     typing: [room],
     presence: [room],

@@ -194,7 +194,7 @@ test('the viewers of a room share the message list of the template team-chat', a
   await checkAll(watchers, 'a reply and a reaction');
   assert.deepEqual(await reasonsOf(watchers), [[null], [null], [null]]);
   const status = await root.rows("SELECT DISTINCT maintenance FROM system.live WHERE namespace_id = 'team'");
-  assert.deepEqual(status, [['join']]);
+  assert.deepEqual(status, [['rows']]);
   await closeAll(watchers);
 });
 

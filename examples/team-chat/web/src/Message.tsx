@@ -8,9 +8,10 @@ import { useDraft } from './draft';
 import { Avatar, Icon, IconButton, Logo } from './icons';
 import type { TeamPeople } from './kalam';
 import { Markdown } from './Markdown';
-import { LINK, type MessageRow } from './queries';
+import { LINK, type MessageRow, type ReactionRow } from './queries';
 import { useReactions } from './reactions';
 import { save } from './Unsaved';
+import { useMessage } from './useMessages';
 
 export const ASSISTANT = 'backend';
 const GROUP_MS = 5 * 60_000; // A sender's next message within this time repeats neither the name nor the avatar.
@@ -54,8 +55,9 @@ interface Props extends Pick<LiveQueryResult<MessageRow, 'team.messages'>, 'upda
   nameOf(id: string): string;
   mentionable: RegExp;
   previous?: MessageRow;
-  /** The message that a pending reply quotes, if it is loaded. */
-  original?: MessageRow;
+  /** The message that a reply quotes, if the list has it, or null if it has been deleted. */
+  original?: MessageRow | null;
+  reactions?: ReactionRow[];
   onSelect(key?: string): void;
   onReply(id: string): void;
   onJump(id: string): void;
@@ -63,12 +65,13 @@ interface Props extends Pick<LiveQueryResult<MessageRow, 'team.messages'>, 'upda
   setEdited(change: (edited: Watched<MessageRow>[]) => Watched<MessageRow>[]): void;
 }
 
-export const toQuote = ({ sender, body, attachment }: MessageRow) => ({ sender, text: body || attachment?.name });
+export const toQuote = ({ body, attachment }: MessageRow) =>
+  [...(body || attachment?.name || '')].slice(0, 120).join('');
 
 /** Unchanged rows keep their identity, so `memo` renders only the messages that have changed. */
 export const Message = memo((props: Props) => {
-  const { me, message, target, isSelected, isTabStop, isFirstUnread, onSeeLine, nameOf, previous, original } = props;
-  const { mentionable, onSelect, onReply, onJump, setEdited, update, remove } = props;
+  const { me, message, target, isSelected, isTabStop, isFirstUnread, onSeeLine, nameOf, previous } = props;
+  const { mentionable, onSelect, onReply, setEdited, update, remove } = props;
   const { id, sender, sent_at, reply_to, $key, $pending } = message;
   const name = nameOf(sender);
   const startsDay = !previous || day(previous.sent_at) !== day(sent_at);
@@ -79,8 +82,7 @@ export const Message = memo((props: Props) => {
   }
   const continues =
     !wasFirst && !startsDay && !isFirstUnread && previous.sender === sender && +sent_at - +previous.sent_at < GROUP_MS;
-  const quote = original ? toQuote(original) : { sender: message.quote_sender, text: message.quote };
-  const reactions = useReactions(message, me.id);
+  const reactions = useReactions(message, me.id, props.reactions);
   const used = reactions.filter(({ users }) => users.length > 0);
   const namesOf = (users: string[]) => users.map(nameOf).join(', ');
   const waiting = $pending && queue.waiting.find(({ key, row }) => key === $key && row?.kind === 'insert');
@@ -132,13 +134,7 @@ export const Message = memo((props: Props) => {
         <div>
           <Author id={sender} name={name} /> <small>{$pending ? 'Sending…' : <time>{time(sent_at)}</time>}</small>
           {message.edited && <small> (edited)</small>}
-          {reply_to && !quote.sender && <blockquote>{$pending ? '…' : 'Deleted message'}</blockquote>}
-          {reply_to && quote.sender && (
-            <button className="quote" title="Go to this message" onClick={() => onJump(reply_to)}>
-              <Author id={quote.sender} name={nameOf(quote.sender)} />
-              <blockquote>{quote.text}</blockquote>
-            </button>
-          )}
+          {reply_to && <Quote {...props} />}
           {isEditing ? (
             <Editor message={message} text={edit} onChange={setEdit} onDone={finishEdit} />
           ) : (
@@ -175,6 +171,31 @@ export const Message = memo((props: Props) => {
     </>
   );
 });
+
+/** Shows the message that a reply quotes. If the list lacks it, it is loaded when the reply is on the screen. */
+function Quote({ message: { room, reply_to }, original, isTabStop, nameOf, onJump }: Props) {
+  const [isWanted, setWanted] = useState(false);
+  const loaded = useMessage(room, isWanted && original === undefined ? reply_to : null);
+  const quoted = original === undefined ? loaded : original;
+  if (!quoted) {
+    return (
+      <WhenVisible run={() => setWanted(true)}>
+        <blockquote>{quoted === null ? 'Deleted message' : '…'}</blockquote>
+      </WhenVisible>
+    );
+  }
+  return (
+    <button
+      className="quote"
+      title="Go to this message"
+      tabIndex={isTabStop ? 0 : -1}
+      onClick={() => onJump(quoted.id)}
+    >
+      <Author id={quoted.sender} name={nameOf(quoted.sender)} />
+      <blockquote>{toQuote(quoted)}</blockquote>
+    </button>
+  );
+}
 
 /** Requests a link when the attachment is shown, pointed at or focused, unless its link is less than 12 hours old. */
 function Attachment({ id, attachment, $pending }: Props['message']) {

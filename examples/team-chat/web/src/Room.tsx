@@ -14,13 +14,13 @@ import { useQueued } from './offline';
 import { Closed, Members, Search, usePanel } from './Panels';
 import { Online } from './presence';
 import { Mute, useCloseNotifications } from './push';
-import { CONTEXT, DISMISS_MENTIONS, findContext, findFirstUnread, type InboxRow, loadOlder } from './queries';
-import { MEMBERS, MESSAGES, type MessageRow, PAGE, TYPING } from './queries';
+import { DISMISS_MENTIONS, findContext, findFirstUnread, type InboxRow, loadOlder } from './queries';
+import { MEMBERS, type MessageRow, TYPING } from './queries';
 import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
 import { sendMarks, type useInbox } from './useInbox';
+import { findOriginal, useListReactions, useMessage, useMessagesUpTo, useNewest } from './useMessages';
 
-const WRITABLE = { table: 'team.messages' } as const;
 /** Up to this many unread messages load at once, so that the user can scroll from the first one to the newest. */
 const MAX_CATCH_UP = 500;
 
@@ -30,9 +30,10 @@ type Props = { me: TeamPeople; room: InboxRow; inbox: ReturnType<typeof useInbox
 export function Room({ me, room, inbox, linked }: Props) {
   // For a search result or a distant page, the messages around it replace the newest ones.
   const [context, setContext] = useState<{ end: string }>();
-  const newest = useLiveQuery(MESSAGES, [room.id, PAGE], WRITABLE);
-  const around = useLiveQuery(context ? CONTEXT : null, [room.id, context?.end ?? null, PAGE], WRITABLE);
+  const newest = useNewest(room.id);
+  const around = useMessagesUpTo(room.id, context?.end);
   const messages = context ? around : newest;
+  const reactions = useListReactions(room.id, messages.rows, context?.end);
   const { rows: members, error: membersError } = useLiveQuery(MEMBERS, [room.id]);
   const indicators = useLiveQuery(TYPING, [room.id]).rows;
   const [panel, setPanel] = usePanel();
@@ -65,9 +66,9 @@ export function Room({ me, room, inbox, linked }: Props) {
   const draft = typing.find(({ sender }) => sender === ASSISTANT)?.draft;
   const mentions = inbox.mentionsIn(room);
   // A draft has only the id of the message that it replies to, so that it keeps no text that has been deleted.
-  const original = useLiveQuery(replyTo ? CONTEXT : null, [room.id, replyTo ?? null, 1]);
-  const quoted = [...messages.rows, ...original.rows].filter(({ id }) => replyTo && id === replyTo).map(toQuote)[0];
-  const noQuote = original.status === 'live' ? 'a deleted message' : '…';
+  const original = useMessage(room.id, replyTo);
+  const quoted = messages.rows.find(({ id }) => id === replyTo) ?? original;
+  const noQuote = original === null ? 'a deleted message' : '…';
   // The list can be older than the inbox. Until it has the room's last message, nothing counts as read.
   const lastId = BigInt(room.last?.message ?? 0);
   const hasLast = !lastId || newest.rows.some(({ id }) => id && BigInt(id) >= lastId);
@@ -205,7 +206,8 @@ export function Room({ me, room, inbox, linked }: Props) {
                 nameOf={nameOf}
                 mentionable={mentionable}
                 previous={rows[i - 1]}
-                original={row.$pending && row.reply_to ? rows.find(({ id }) => id === row.reply_to) : undefined}
+                original={findOriginal(messages, row)}
+                reactions={reactions.byMessage.get(row.id)}
                 onSelect={setSelected}
                 onReply={setReplyTo}
                 onJump={jump}
@@ -235,7 +237,7 @@ export function Room({ me, room, inbox, linked }: Props) {
             {live && typists.map(({ sender }) => `${nameOf(sender)} is typing…`).join(' ')}
           </small>
           {inbox.isOffline && <p role="status">Reconnecting. Your messages will be sent later.</p>}
-          <Alert error={messages.error ?? membersError ?? opening.error} />
+          <Alert error={messages.error ?? reactions.error ?? membersError ?? opening.error} />
           <Unsaved room={room.id} />
           {room.status === 'closed' ? (
             <Closed room={room} />
@@ -244,7 +246,7 @@ export function Room({ me, room, inbox, linked }: Props) {
               me={me.id}
               names={members.filter(({ user_id }) => user_id !== me.id).map(({ name }) => name)}
               room={room.id}
-              quoted={replyTo && (quoted ? `${nameOf(quoted.sender)}: ${quoted.text}` : noQuote)}
+              quoted={replyTo && (quoted ? `${nameOf(quoted.sender)}: ${toQuote(quoted)}` : noQuote)}
               onUnquote={() => setReplyTo(undefined)}
               onSend={send}
             />

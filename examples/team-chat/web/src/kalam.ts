@@ -302,12 +302,15 @@ declare global {
       | '\n  DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()'
       | '\n  INSERT INTO team.marks VALUES ($1, $2)\n  ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen'
       | '\n  INSERT INTO team.presence (room) SELECT room FROM team.members WHERE user_id = CURRENT_USER() AND status = \'open\''
-      | '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment, m.number,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote, q.sender AS quote_sender,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT $3'
-      | '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment, m.number,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote, q.sender AS quote_sender,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 ORDER BY m.id DESC LIMIT $2'
+      | '\n  SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages\n  WHERE room = $1 AND id <= $2 ORDER BY id DESC LIMIT $3'
+      | '\n  SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages\n  WHERE room = $1 AND id >= coalesce($2::bigint, -9223372036854775807) ORDER BY id DESC'
+      | '\n  SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages\n  WHERE room = $1 ORDER BY id DESC LIMIT $2'
       | '\n  SELECT m.sender, p.name, left(m.body, 200) AS body\n  FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1'
       | '\n  SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later'
       | '\n  SELECT min(id) AS id FROM (SELECT id, number, sender FROM team.messages WHERE room = $1 ORDER BY id DESC LIMIT $3) m\n  WHERE number > $2 AND sender <> CURRENT_USER()'
       | '\n  SELECT r.id, coalesce(r.name, p.name, \'Former member\') AS name, r.invitation, me.peer, me.since, me.start, me.status\n  FROM team.members me JOIN team.rooms r ON r.id = me.room\n    LEFT JOIN team.members p ON p.user_id = me.peer AND p.room = me.room\n  WHERE me.user_id = CURRENT_USER() AND me.status <> \'left\''
+      | '\n  SELECT room, message, emoji, sender FROM team.reactions\n  WHERE room = $1 AND message <= $2 AND message >= coalesce($3::bigint, -9223372036854775807)\n  ORDER BY message DESC, emoji DESC, sender DESC'
+      | '\n  SELECT room, message, emoji, sender FROM team.reactions\n  WHERE room = $1 AND message <= $2 ORDER BY message DESC, emoji DESC, sender DESC LIMIT $3'
       | 'DELETE FROM team.blocks WHERE user_id = CURRENT_USER() AND person = $1'
       | 'DELETE FROM team.mutes WHERE user_id = CURRENT_USER() AND room = $1'
       | 'INSERT INTO team.mutes (room) VALUES ($1) ON CONFLICT DO NOTHING'
@@ -374,7 +377,7 @@ export interface Queries {
     params: [];
     row: never;
   };
-  '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment, m.number,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote, q.sender AS quote_sender,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT $3': {
+  '\n  SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages\n  WHERE room = $1 AND id <= $2 ORDER BY id DESC LIMIT $3': {
     params: [string | number | bigint | null, string | number | bigint | null, string | number | bigint | null];
     row: {
       id: string;
@@ -386,12 +389,10 @@ export interface Queries {
       reply_to: string | null;
       attachment: FileRef | null;
       number: string;
-      quote: string | null;
-      quote_sender: string | null;
-      reactions: unknown | null;
     };
+    table: 'team.messages';
   };
-  '\n  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment, m.number,\n    left(coalesce(nullif(q.body, \'\'), q.attachment ->> \'name\'), 120) AS quote, q.sender AS quote_sender,\n    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions\n      WHERE room = m.room AND message = m.id) AS reactions\n  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room\n  WHERE m.room = $1 ORDER BY m.id DESC LIMIT $2': {
+  '\n  SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages\n  WHERE room = $1 AND id >= coalesce($2::bigint, -9223372036854775807) ORDER BY id DESC': {
     params: [string | number | bigint | null, string | number | bigint | null];
     row: {
       id: string;
@@ -403,10 +404,23 @@ export interface Queries {
       reply_to: string | null;
       attachment: FileRef | null;
       number: string;
-      quote: string | null;
-      quote_sender: string | null;
-      reactions: unknown | null;
     };
+    table: 'team.messages';
+  };
+  '\n  SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages\n  WHERE room = $1 ORDER BY id DESC LIMIT $2': {
+    params: [string | number | bigint | null, string | number | bigint | null];
+    row: {
+      id: string;
+      room: string;
+      sender: string;
+      sent_at: Date;
+      body: string;
+      edited: boolean;
+      reply_to: string | null;
+      attachment: FileRef | null;
+      number: string;
+    };
+    table: 'team.messages';
   };
   '\n  SELECT m.sender, p.name, left(m.body, 200) AS body\n  FROM team.messages m LEFT JOIN team.members p ON p.user_id = m.sender AND p.room = m.room WHERE m.id = $1': {
     params: [string | number | bigint | null];
@@ -441,6 +455,26 @@ export interface Queries {
       start: string;
       status: string;
     };
+  };
+  '\n  SELECT room, message, emoji, sender FROM team.reactions\n  WHERE room = $1 AND message <= $2 AND message >= coalesce($3::bigint, -9223372036854775807)\n  ORDER BY message DESC, emoji DESC, sender DESC': {
+    params: [string | number | bigint | null, string | number | bigint | null, string | number | bigint | null];
+    row: {
+      room: string;
+      message: string;
+      emoji: string;
+      sender: string;
+    };
+    table: 'team.reactions';
+  };
+  '\n  SELECT room, message, emoji, sender FROM team.reactions\n  WHERE room = $1 AND message <= $2 ORDER BY message DESC, emoji DESC, sender DESC LIMIT $3': {
+    params: [string | number | bigint | null, string | number | bigint | null, string | number | bigint | null];
+    row: {
+      room: string;
+      message: string;
+      emoji: string;
+      sender: string;
+    };
+    table: 'team.reactions';
   };
   'DELETE FROM team.blocks WHERE user_id = CURRENT_USER() AND person = $1': {
     params: [string | null];

@@ -3,7 +3,8 @@ import type { Watched } from '@kalamdb/client';
 import { useLiveQuery } from '@kalamdb/react';
 import { useEffect, useState, useSyncExternalStore } from 'react';
 import { queue } from './client';
-import { type InboxRow, MEMBERS, MESSAGES, type MessageRow, PAGE } from './queries';
+import { type InboxRow, MEMBERS, type MessageRow } from './queries';
+import { useListReactions, useNewest } from './useMessages';
 
 const TURN_MS = 30_000;
 const MAX_FOLLOWED_MEMBERS = 50;
@@ -16,10 +17,14 @@ export function usePreload(rooms: InboxRow[], open?: InboxRow) {
   const [cached] = useState(new Map<string, number>()); // the number of each room's last cached message
   const [turn, setTurn] = useState({ id: '', isFirst: true, endsAt: 0 });
   const room = rooms.find(({ id }) => id === turn.id && cached.get(id) !== Infinity);
-  const messages = useLiveQuery(room ? MESSAGES : null, [turn.id, PAGE], { table: 'team.messages' });
+  const messages = useNewest(room?.id);
+  const reactions = useListReactions(room?.id, messages.rows);
   const members = useLiveQuery(room && turn.isFirst ? MEMBERS : null, [turn.id]);
   useEffect(() => {
-    if (room && (messages.status !== 'live' || (turn.isFirst && members.status !== 'live'))) {
+    if (
+      room &&
+      (messages.status !== 'live' || reactions.status !== 'live' || (turn.isFirst && members.status !== 'live'))
+    ) {
       return;
     } else if (room) {
       cached.set(room.id, members.rows.length > MAX_FOLLOWED_MEMBERS ? Infinity : Number(room.last?.number));

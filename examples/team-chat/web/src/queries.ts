@@ -50,25 +50,19 @@ export const MARK_READ = `
 /** The limit of MESSAGES and CONTEXT. It is a parameter, so that `loadMore` can raise it. */
 export const PAGE = 50;
 
-/** `quote` and `reactions` are null while a message is pending. */
 export type MessageRow = RowOf<typeof MESSAGES>;
-/** Nothing here depends on the user, so the server computes one result for all viewers of a room. */
 export const MESSAGES = `
-  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment, m.number,
-    left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote, q.sender AS quote_sender,
-    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
-      WHERE room = m.room AND message = m.id) AS reactions
-  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
-  WHERE m.room = $1 ORDER BY m.id DESC LIMIT $2`;
+  SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages
+  WHERE room = $1 ORDER BY id DESC LIMIT $2`;
+/** In an active room, the SDK follows this plain filter instead, whose changes the server sends without a query. */
+export const FOLLOW_MESSAGES = `
+  SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages
+  WHERE room = $1 AND id >= coalesce($2::bigint, -9223372036854775807) ORDER BY id DESC`;
 
 /** Works like MESSAGES, but ends with the message $2. CONTEXT_END chooses one that is half a page after a result. */
 export const CONTEXT = `
-  SELECT m.id, m.room, m.sender, m.sent_at, m.body, m.edited, m.reply_to, m.attachment, m.number,
-    left(coalesce(nullif(q.body, ''), q.attachment ->> 'name'), 120) AS quote, q.sender AS quote_sender,
-    (SELECT json_agg(json_build_array(emoji, sender)) FROM team.reactions
-      WHERE room = m.room AND message = m.id) AS reactions
-  FROM team.messages m LEFT JOIN team.messages q ON q.id = m.reply_to AND q.room = m.room
-  WHERE m.room = $1 AND m.id <= $2 ORDER BY m.id DESC LIMIT $3`;
+  SELECT id, room, sender, sent_at, body, edited, reply_to, attachment, number FROM team.messages
+  WHERE room = $1 AND id <= $2 ORDER BY id DESC LIMIT $3`;
 export const CONTEXT_END = `
   SELECT max(id) AS id FROM (SELECT id FROM team.messages WHERE room = $1 AND id >= $2 ORDER BY id LIMIT 25) later`;
 
@@ -123,6 +117,17 @@ export const PRESENCE = 'SELECT room, user_id FROM team.presence WHERE room = $1
 /** A link belongs to one user, so it is not a column of MESSAGES. It is valid for a day. */
 export const LINK = 'SELECT FILE_URL(attachment, 86400) AS link FROM team.messages WHERE id = $1';
 
+/** The limit of REACTIONS, and its parameter $2 for the newest messages. */
+export const REACTIONS_PAGE = 200;
+export const MAX_ID = 2n ** 63n - 1n;
+export type ReactionRow = RowOf<typeof REACTIONS>;
+export const REACTIONS = `
+  SELECT room, message, emoji, sender FROM team.reactions
+  WHERE room = $1 AND message <= $2 ORDER BY message DESC, emoji DESC, sender DESC LIMIT $3`;
+export const FOLLOW_REACTIONS = `
+  SELECT room, message, emoji, sender FROM team.reactions
+  WHERE room = $1 AND message <= $2 AND message >= coalesce($3::bigint, -9223372036854775807)
+  ORDER BY message DESC, emoji DESC, sender DESC`;
 export const REACT = 'INSERT INTO team.reactions (room, message, emoji) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING';
 export const UNREACT = `
   DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()`;

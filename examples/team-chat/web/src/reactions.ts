@@ -1,7 +1,7 @@
 // The reactions to a message, including the user's changes that the live query has not reported yet.
 import { useEffect, useState, useSyncExternalStore } from 'react';
 import { client, queue } from './client';
-import { type MessageRow, REACT, UNREACT } from './queries';
+import { type MessageRow, REACT, type ReactionRow, UNREACT } from './queries';
 import { save } from './Unsaved';
 
 const EMOJIS = ['👍', '🎉', '😂', '👀']; // A check constraint of team.reactions has the same list.
@@ -14,15 +14,14 @@ function findQueued(message: string) {
   return JSON.stringify(Object.fromEntries(changes.map(({ sql, params }) => [params![2], sql === REACT])));
 }
 
-export function useReactions({ room, id, reactions }: MessageRow, me: string) {
+export function useReactions({ room, id }: MessageRow, me: string, reactions: ReactionRow[] = []) {
   const queued = JSON.parse(useSyncExternalStore(queue.subscribe, () => findQueued(id)));
   // A change can leave the queue before the live query reports it.
   const [chosen, setChosen] = useState<Record<string, boolean>>();
-  useEffect(() => setChosen(undefined), [reactions]);
+  useEffect(() => setChosen(undefined), [JSON.stringify(reactions.map(({ emoji, sender }) => emoji + sender))]);
 
   return EMOJIS.map((emoji) => {
-    const pairs = (reactions ?? []) as [emoji: string, sender: string][];
-    const stored = pairs.filter(([one]) => one === emoji).map(([, user]) => user);
+    const stored = reactions.filter((one) => one.emoji === emoji).map(({ sender }) => sender);
     const mine: boolean = chosen?.[emoji] ?? queued[emoji] ?? stored.includes(me);
     async function write() {
       setChosen((all) => ({ ...all, [emoji]: !mine }));

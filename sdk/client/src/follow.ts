@@ -1,0 +1,109 @@
+// Keeps the first page of a watch current through a plain filter, which costs the server less than a query with LIMIT.
+//
+// The query with the limit loads the page. After a few changes, the filter replaces it, and selects the rows up to the
+// page's last one. The filter's rows are therefore always the beginning of the query's order. `pages.ts` hides those
+// beyond the limit, and the bound moves when they become too many. The query takes over again if too few rows remain,
+// if the limit changes, after a burst, and after a lost connection, from which the filter would replay every change.
+import type { LiveEvent, LiveSource, LiveSubscription } from './live.js';
+import { createRows } from './rows.js';
+
+/** The switch to the filter loads the page again, which pays off only for a result that keeps changing. */
+export const MIN_CHANGES = 5;
+/** The bound moves when the filter's result exceeds the limit by this many rows. */
+export const MAX_SURPLUS = 100;
+
+/** Returns a source for queries whose limit is the parameter at `limitAt`. `filter` takes its bound at that index. */
+export function withFilter(live: LiveSource, filter: string, limitAt: number, limit: number): LiveSource {
+  let switches = 0;
+
+  const subscribe: LiveSource['subscribe'] = (query, listener) => {
+    let params = query.params!;
+    let current: LiveSubscription;
+    /** The bound of the filter, which is null if it selects all rows. Undefined while the query itself runs. */
+    let bound: unknown;
+    /** A bound that has selected too many rows at once, as one with many tied rows always would. */
+    let rejected: unknown;
+    /** The switch that takes place after the current event. Until then, the rows of `current` are ignored. */
+    let pending: object | undefined;
+
+    function open(next?: unknown, from?: string): void {
+      const rows = createRows();
+      let [loaded, changes] = [0, 0];
+      let isFirst = !from;
+      [bound, pending] = [next, undefined];
+      const own =
+        next === undefined ? { params } : { sql: filter, params: Object.assign([...params], { [limitAt]: next }) };
+      current = live.subscribe({ ...query, ...own, from }, (event: LiveEvent) => {
+        if (event.type === 'error' || event.type === 'reconnecting') {
+          if (event.type === 'error') {
+            pending = undefined;
+          } else if (bound !== undefined || pending) {
+            switchTo();
+          }
+          return listener(event);
+        } else if (pending) {
+          return;
+        }
+
+        const isConsistent = rows.apply(event);
+        const { length } = rows.entries;
+        loaded += event.type === 'initial_data_batch' ? event.rows.length : 0;
+        const isChanged = isConsistent && event.type === 'change';
+        const last = length < limit ? null : (rows.entries[limit - 1]!.row[rows.order[0]!.column] ?? undefined);
+        const isUsable = isChanged && last !== undefined && last !== rejected && last !== bound;
+        if (bound === undefined) {
+          if (isUsable && ++changes >= MIN_CHANGES && params[limitAt] === limit) {
+            switchTo(last);
+          }
+        } else if (Math.max(length, loaded) >= limit + MAX_SURPLUS) {
+          rejected = bound ?? undefined;
+          switchTo(isUsable ? last : undefined);
+        } else if (isConsistent && bound !== null && length < limit) {
+          return switchTo(); // these rows would look like the end of the result
+        }
+        listener(isFirst && event.type === 'subscription_ack' ? { ...event, resync: true } : event);
+        isFirst = false;
+      });
+    }
+
+    /** Replaces the subscription after the events that are already due, such as those of a change of user. */
+    function switchTo(next?: unknown): void {
+      const mine = (pending = {});
+      switches++;
+      queueMicrotask(() => {
+        if (pending === mine) {
+          current.stop();
+          open(next);
+        }
+      });
+    }
+
+    open(undefined, query.from);
+    return Object.assign(Object.create(current!) as LiveSubscription, {
+      setParams(values: readonly unknown[]) {
+        params = values;
+        if (bound === undefined && !pending) {
+          current.setParams?.(values);
+        } else {
+          switchTo();
+        }
+      },
+      stop() {
+        pending = undefined;
+        current.stop();
+      },
+    });
+  };
+
+  return {
+    subscribe,
+    async sync() {
+      const before = switches;
+      await Promise.resolve(); // lets a pending switch take place
+      await live.sync();
+      if (switches !== before) {
+        await live.sync(); // the new subscription delivers the changes that the previous one has left out
+      }
+    },
+  };
+}
