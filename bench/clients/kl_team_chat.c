@@ -44,6 +44,7 @@ enum statement {
     HEARTBEAT,
     FOLLOW_MESSAGES,
     FOLLOW_REACTIONS,
+    TRIM_SENT,
     STATEMENTS
 };
 
@@ -80,6 +81,8 @@ struct request {
     enum statement statement;
     struct node *node;
     struct message *message; /* for SEND_MESSAGE and REACT */
+    struct page *page;       /* for MARK_READ: the page that sends TRIM_SENT afterwards, if any */
+    uint64_t seen;           /* for MARK_READ */
     uint64_t retry_ns;
     char *text;
     size_t len;
@@ -107,6 +110,7 @@ struct page {
     uint64_t mark_ns; /* earliest time of the next read mark */
     uint64_t heartbeat_ns;
     bool has_unmarked;
+    unsigned untrimmed; /* its user's messages since the last TRIM_SENT */
     struct window windows[LISTS];
     uint64_t inbox[ROOMS_PER_USER]; /* the number of the newest message that it shows for each of its rooms */
 };
@@ -117,7 +121,7 @@ static struct {
     char **statements;    /* JSON strings */
     char **subscriptions; /* the same number of subscribe messages for each room */
     size_t n_nodes, n_users, n_rooms, n_statements, n_subscriptions;
-    unsigned limit_ms, heartbeat_ms, mark_ms, min_changes, max_surplus;
+    unsigned limit_ms, heartbeat_ms, mark_ms, min_changes, max_surplus, trim_at;
     bool mark_by_id, mark_first, mark_with_key; /* see `Marks` in lib/team_chat_setup.ts */
     bool send_only;                             /* opens no pages, and sends nothing but messages */
     bool one_room;
@@ -145,6 +149,8 @@ static char marker[32];
 static unsigned pick(size_t n) { return (unsigned)((size_t)random() % n); }
 
 static bool has_statement(enum statement s) { return strcmp(cfg.statements[s], "null") != 0; }
+
+static const struct room *room_of(unsigned user, unsigned i) { return &rooms[(user + i) % cfg.n_rooms]; }
 
 static unsigned pick_member(unsigned room) {
     return (unsigned)((room + cfg.n_rooms - pick(ROOMS_PER_USER)) % cfg.n_rooms + pick(VIEWERS) * cfg.n_rooms);
@@ -174,7 +180,7 @@ static void submit(struct request *r) {
 }
 
 /* Starts a statement, with an idempotency key if the page would send one. `fmt` formats the array of parameters. */
-__attribute__((format(printf, 4, 5))) static void post(
+__attribute__((format(printf, 4, 5))) static struct request *post(
     unsigned user, enum statement s, struct message *m, const char *fmt, ...) {
     char params[512], body[4096], key[80] = "";
     va_list ap;
@@ -193,11 +199,18 @@ __attribute__((format(printf, 4, 5))) static void post(
     r->text = kl_bench_http_post_with("/v1/api/sql", cfg.tokens[user], key, body, len, &r->len);
     open_requests++;
     submit(r);
+    return r;
 }
 
 static void post_mark(unsigned user, const struct room *r) {
     run.marks++;
-    post(user, MARK_READ, NULL, "[\"%" PRIu64 "\",\"%" PRIu64 "\"]", r->id, cfg.mark_by_id ? r->newest : r->total);
+    uint64_t seen = cfg.mark_by_id ? r->newest : r->total;
+    struct request *mark = post(user, MARK_READ, NULL, "[\"%" PRIu64 "\",\"%" PRIu64 "\"]", r->id, seen);
+    if (has_statement(TRIM_SENT) && r == room_of(user, 0) && pages[user].untrimmed >= cfg.trim_at) {
+        pages[user].untrimmed = 0;
+        mark->page = &pages[user];
+        mark->seen = seen;
+    }
 }
 
 static void post_reaction(enum statement s, struct message *m) {
@@ -282,6 +295,7 @@ static void on_sent(struct message *m, const char *body, size_t len) {
     if (cfg.send_only) {
         return;
     }
+    pages[m->sender].untrimmed++;
     post_mark(pick_member(m->room), r); /* a member opens the room and catches up */
     if (pick(10) == 0) {
         post_reaction(REACT, m);
@@ -312,6 +326,9 @@ static size_t on_response(struct kl_bench_conn *conn, const char *in, size_t len
             on_sent(r->message, in + response.head_len, response.body_len);
         } else if (r->statement == REACT && pick(5) == 0) {
             post_reaction(UNREACT, r->message);
+        } else if (r->page != NULL) {
+            unsigned user = r->page->sub.index;
+            post(user, TRIM_SENT, NULL, "[\"%" PRIu64 "\",\"%" PRIu64 "\"]", room_of(user, 0)->id, r->seen);
         }
         open_requests--;
         free(r->text);
@@ -330,8 +347,6 @@ static size_t on_response(struct kl_bench_conn *conn, const char *in, size_t len
 static bool starts_with(const struct kl_bench_ws_frame *f, const char *text) {
     return f->len >= strlen(text) && memcmp(f->data, text, strlen(text)) == 0;
 }
-
-static const struct room *room_of(unsigned user, unsigned i) { return &rooms[(user + i) % cfg.n_rooms]; }
 
 /* Records the rows that a page's inbox receives. Exits if one belongs to a room of which its user is not a member. */
 static void on_inbox_event(unsigned user, const struct kl_bench_ws_frame *f) {
@@ -590,6 +605,7 @@ static void configure(int argc, char **argv) {
         KL_BENCH_INT("mark-ms", &cfg.mark_ms, 0, 3600000, .needed = true),
         KL_BENCH_INT("min-changes", &cfg.min_changes, 1, 1000, .needed = true),
         KL_BENCH_INT("max-surplus", &cfg.max_surplus, 1, 1000000, .needed = true),
+        KL_BENCH_INT("trim-at", &cfg.trim_at, 1, 200, .needed = true),
         KL_BENCH_FLAG("mark-by-id", &cfg.mark_by_id),
         KL_BENCH_FLAG("mark-first", &cfg.mark_first),
         KL_BENCH_FLAG("mark-with-key", &cfg.mark_with_key),

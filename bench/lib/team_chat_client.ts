@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { HEARTBEAT_MS } from '../../examples/team-chat/web/src/queries.js';
+import { HEARTBEAT_MS, TRIM_SENT_AT } from '../../examples/team-chat/web/src/queries.js';
 import type { LoadRun } from '../../scripts/docs/benchmark_chat.js';
 import { MAX_SURPLUS, MIN_CHANGES } from '../../sdk/client/src/follow.js';
 import { P99_MS, pageQueries } from '../../tests/it/lib/chat_load.js';
@@ -14,7 +14,7 @@ import { progress, type Team, WAIT_MS } from './team_chat_setup.js';
 
 const STATEMENTS = ['start_typing', 'send_message', 'mark_read', 'react', 'unreact', 'search', 'heartbeat'];
 /** Older templates lack these. */
-const OPTIONAL_STATEMENTS = ['follow_messages', 'follow_reactions'];
+const OPTIONAL_STATEMENTS = ['follow_messages', 'follow_reactions', 'trim_sent'];
 const VIEWERS = 2;
 const WINDOW = 64; // messages in progress at saturation
 
@@ -33,7 +33,7 @@ async function prepareArguments({ nodes, server, clients, variant, workload }: T
   };
   const dir = makeTempDir();
   const args = [`--limit-ms=${P99_MS}`, `--heartbeat-ms=${HEARTBEAT_MS}`, `--mark-ms=${marks.intervalMs}`];
-  args.push(`--min-changes=${MIN_CHANGES}`, `--max-surplus=${MAX_SURPLUS}`);
+  args.push(`--min-changes=${MIN_CHANGES}`, `--max-surplus=${MAX_SURPLUS}`, `--trim-at=${TRIM_SENT_AT}`);
   for (const [name, lines] of Object.entries(files)) {
     writeFileSync(join(dir, name), lines.join('\n'));
     args.push(`--${name}=${join(dir, name)}`);

@@ -117,6 +117,10 @@ export class Team {
       );
       return root.ok(`EXECUTE AS USER 'u${user}' (INSERT INTO team.marks VALUES ${marks})`);
     });
+    // The sender of a room's history has read it, so its page would remove those numbers.
+    await forEach(range(this.variant.statements.trim_sent ? rooms : 0), CLIENTS, (user) =>
+      this.run(user, 'trim_sent', this.rooms[user].id, history),
+    );
   }
 
   addMembers(memberships: number[][]) {
@@ -156,7 +160,8 @@ export class Team {
 
   /** Runs an allowed statement, and returns its first row. Like the SDK, it adds an idempotency key to most writes. */
   async run(user: number, name: string, ...params: unknown[]): Promise<Row> {
-    const isKeyless = name === 'start_typing' || (name === 'mark_read' && this.variant.marks.repeatable);
+    const isKeyless =
+      ['start_typing', 'trim_sent'].includes(name) || (name === 'mark_read' && this.variant.marks.repeatable);
     const headers = isKeyless ? undefined : { 'idempotency-key': randomUUID() };
     const sql = this.variant.statements[name];
     const response = await this.clients[user].post('/v1/api/sql', { sql, params }, headers);

@@ -1441,7 +1441,7 @@ test('three users use every feature in a room with 100,000 messages', slow, asyn
 
   await step('a migration, whose constraint rejects a message', async () => {
     writeFileSync(
-      join(chat.dir, 'migrations/0005_pins.sql'),
+      join(chat.dir, 'migrations/0007_pins.sql'),
       `ALTER TABLE team.messages ADD pinned BOOLEAN NOT NULL DEFAULT false;
       ALTER TABLE team.messages ADD CONSTRAINT polite CHECK (body <> 'Rude');
       UPDATE team.messages SET pinned = true WHERE body = 'Old 7';`,

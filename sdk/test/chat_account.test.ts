@@ -296,6 +296,35 @@ test('a user with many rooms can change the name, and own messages are not unrea
   assert.equal(await countUnread(ada), 0);
 });
 
+test('a page removes the own messages up to the mark from team.sent, and the counts stay right', async (t) => {
+  const [browser, team] = await Promise.all([startBrowser(t), start(t)]);
+  const { root, post, connect } = team;
+  const [ada, ben] = ['ada', 'ben'].map(connect);
+  await root.ok("INSERT INTO team.messages (room, sender, body) SELECT 1, 'ada', 'x' FROM generate_series(1, 20)");
+  await post('Read').then(() => post('Unread'));
+  await ada.insert('team.messages', { room: 1, body: 'Own' });
+  await post('Unread too');
+  const stored = () => root.rows('SELECT user_id, numbers FROM team.sent ORDER BY 1');
+  const device = await openDevice(t, { browser, ...team }, 'ada@example.org');
+  await device.shows('.unread', '3');
+  await ada.sql(page.MARK_READ as string, [1, 21]);
+  const expected = [
+    ['ada', [23]],
+    ['ben', [24, 22, 21]],
+  ];
+  await eventually(async () => assert.deepEqual(await stored(), expected));
+  await device.shows('.unread', '2');
+  assert.equal(await countUnread(ada), 2);
+
+  // A call changes only the caller's row.
+  await ben.sql(page.TRIM_SENT as string, [1, null]);
+  assert.deepEqual(await stored(), expected);
+  await ben.sql(page.TRIM_SENT as string, [1, 100]);
+  assert.deepEqual(await stored(), [expected[0], ['ben', []]]);
+  await ben.insert('team.messages', { room: 1, body: 'Again' });
+  assert.deepEqual(await stored(), [expected[0], ['ben', [25]]]);
+});
+
 test('only members can search, and only the admin can replace the invitation', async (t) => {
   const { root, post, connect, invitation } = await start(t);
   const [ada, ben, cem] = ['ada', 'ben', 'cem'].map(connect);
@@ -436,10 +465,10 @@ test('a database of the released template keeps its messages, marks and files', 
     [5, 3, 2, 0],
   );
 
-  migrate('0003_unread_and_search.sql', 'allowed.sql');
+  migrate('0003_unread_and_search.sql'); // This is the schema of version 0.3.0.
   const findUnread = () => ada.sql(page.SEARCH as string, [1, 'unread', null]);
   const found = await findUnread();
-  migrate('0004_retention.sql', '0005_search.sql');
+  migrate('0004_retention.sql', '0005_search.sql', '0006_sending.sql', 'allowed.sql');
   assert.deepEqual([found.length, await findUnread()], [2, found]);
   assert.deepEqual(await contents(), before);
   server.configure({ 'security.user_statements': 'listed' });
@@ -450,6 +479,9 @@ test('a database of the released template keeps its messages, marks and files', 
   const [{ id }] = await ada.sql(page.SEARCH as string, [1, 'tick', null]);
   const [{ link }] = await ada.sql(page.LINK as string, [id]);
   assert.equal(await (await fetch(server.url + link)).text(), 'Tram 28');
+  await ada.sql(page.TRIM_SENT as string, [1, 2]);
+  assert.deepEqual(await root.rows("SELECT numbers FROM team.sent WHERE user_id = 'ada'"), [[[6]]]);
+  assert.equal(await countUnread(ada), 2);
 });
 
 test('a search for a rare word does not grow with the room', { ...long, singleGroup: 'timing' }, async (t) => {

@@ -54,7 +54,7 @@ add_files(team-chat team-chat kalam.toml seed.sql web/src/App.tsx
     backend/package.json backend/push.ts backend/webpush.ts migrations/0002_push.sql web/vite.config.ts
     web/public/icon-192.png web/public/icon-512.png web/src/workerUser.ts web/src/push.tsx web/src/sw.ts
     web/src/offline.ts web/src/findMentions.ts migrations/0003_unread_and_search.sql migrations/0004_retention.sql
-    migrations/0005_search.sql web/src/useMessages.ts)
+    migrations/0005_search.sql migrations/0006_sending.sql web/src/useMessages.ts)
 add_files(blank blank .gitignore README.md kalam.toml migrations/0001_start.sql seed.sql)
 add_files("assistant-python;assistant-typescript;team-chat;blank" common AGENTS.md)
 list(TRANSFORM templates REPLACE ".*=" "" OUTPUT_VARIABLE template_paths)

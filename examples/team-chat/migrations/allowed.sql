@@ -106,6 +106,9 @@ ALLOW STATEMENT IF NOT EXISTS "default".auto_search_937020887495 AS
 ALLOW STATEMENT IF NOT EXISTS "default".auto_sent_2285a60966b6 AS
   $$SELECT user_id, room, numbers FROM team.sent WHERE user_id = CURRENT_USER()$$;
 
+ALLOW STATEMENT IF NOT EXISTS "default".auto_trim_sent_61e8a4b05831 AS
+  $$SELECT team.trim_sent($1, $2)$$;
+
 ALLOW STATEMENT IF NOT EXISTS "default".auto_typing_7a175788d341 AS
   $$SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1$$;
 

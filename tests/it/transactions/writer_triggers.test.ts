@@ -73,6 +73,7 @@ test('a message of the template team-chat stays on the writer thread', async () 
     '0003_unread_and_search.sql',
     '0004_retention.sql',
     '0005_search.sql',
+    '0006_sending.sql',
   ]) {
     const schema = new URL(`../../../examples/team-chat/migrations/${name}`, import.meta.url);
     await root.all(readFileSync(schema, 'utf8').replace('60 per minute, 2000 per day', '100000 per minute'));

@@ -291,6 +291,7 @@ export interface Schema {
     CALL: 'new_name';
   } };
   'team.shares_room()': { row: { result: boolean | null }; new: { other: string | null; }; allowed: object };
+  'team.trim_sent()': { row: { result: unknown | null }; new: { room_id: string | null; seen: string | null; }; allowed: object };
 }
 /** The schema for a backend, whose statements need no ALLOW. */
 export type BackendSchema = { [Name in keyof Schema]: Omit<Schema[Name], 'allowed'> };
@@ -328,6 +329,7 @@ declare global {
       | 'SELECT team.find_admin($1) AS id'
       | 'SELECT team.find_push_key() AS key'
       | 'SELECT team.find_room($1) AS name'
+      | 'SELECT team.trim_sent($1, $2)'
       | 'SELECT user_id, person FROM team.blocks WHERE user_id = CURRENT_USER()'
       | 'SELECT user_id, room FROM team.mutes WHERE user_id = CURRENT_USER()'
       | 'SELECT user_id, room, message FROM team.mentions WHERE user_id = CURRENT_USER()'
@@ -632,6 +634,12 @@ export interface Queries {
     params: [string | null];
     row: {
       name: string | null;
+    };
+  };
+  'SELECT team.trim_sent($1, $2)': {
+    params: [string | number | bigint | null, string | number | bigint | null];
+    row: {
+      trim_sent: string | null;
     };
   };
   'SELECT user_id, person FROM team.blocks WHERE user_id = CURRENT_USER()': {

@@ -47,6 +47,11 @@ export const MARK_READ = `
   INSERT INTO team.marks VALUES ($1, $2)
   ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen`;
 
+/** TRIM_SENT costs a write, so a page waits until it can remove this many numbers. */
+export const TRIM_SENT_AT = 16;
+/** Removes the numbers up to the mark $2 from team.sent. */
+export const TRIM_SENT = 'SELECT team.trim_sent($1, $2)';
+
 /** The limit of MESSAGES and CONTEXT. It is a parameter, so that `loadMore` can raise it. */
 export const PAGE = 50;
 

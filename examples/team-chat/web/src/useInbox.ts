@@ -7,7 +7,7 @@ import { useMentions } from './mentions';
 import { useHeartbeat } from './presence';
 import { useNotifications } from './push';
 import { CLOSE_IF_DELETED, combineInbox, INBOX, type InboxRow, MARK_READ, MARK_READ_MS, MARKS } from './queries';
-import { MUTES, REMAINING, ROOMS, SENT } from './queries';
+import { MUTES, REMAINING, ROOMS, SENT, TRIM_SENT, TRIM_SENT_AT } from './queries';
 
 type Mark = Pick<TeamMarks, 'room' | 'seen'>;
 
@@ -76,6 +76,15 @@ export function useInbox(me: string, open: string) {
   useEffect(() => void sendMarks(), [open]);
   // team.sent has only 200 messages, so the mark follows the user's own ones, even if another page has sent them.
   useEffect(() => rows.filter(({ last, unread }) => isLive && unread === 0 && last?.sender === me).forEach(markRead));
+  // A local mark does not suffice, because the user's other devices would count the removed messages as unread.
+  useEffect(() => {
+    for (const { room, seen } of isLive ? marks.rows : []) {
+      const read = sent.rows.find((one) => one.room === room)?.numbers.filter((n) => n! <= +seen) ?? [];
+      if (read.length >= TRIM_SENT_AT) {
+        client.sql(TRIM_SENT, [room, seen]).catch(ignore);
+      }
+    }
+  }, [marks.rows, isLive]);
 
   const error = queries.find((one) => one.error)?.error ?? mentions.error;
   const isOffline = rooms.status === 'reconnecting';
