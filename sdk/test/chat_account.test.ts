@@ -48,12 +48,13 @@ async function start(t: TestContext, config = {}) {
   return { server, chat, root, post, connect, invitation };
 }
 
-/** Returns the badge of the room with the newest message. */
-async function countUnread(client: Client) {
+/** Returns the inbox row of the room with the newest message. */
+async function readNewestRoom(client: Client) {
   const queries: string[] = [page.ROOMS, page.INBOX, page.MARKS, page.SENT, page.REMAINING];
   const results = await Promise.all(queries.map((sql) => client.sql(sql)));
-  return page.combineInbox(...(results as unknown as Parameters<typeof page.combineInbox>))[0].unread;
+  return page.combineInbox(...(results as unknown as Parameters<typeof page.combineInbox>))[0];
 }
+const countUnread = async (client: Client) => (await readNewestRoom(client)).unread;
 
 async function startBrowser(t: TestContext) {
   const browser = await openBrowser();
@@ -325,6 +326,28 @@ test('a page removes the own messages up to the mark from team.sent, and the cou
   assert.deepEqual(await stored(), [expected[0], ['ben', [25]]]);
 });
 
+test("a sender's own insert maintains the inbox, unless it is rejected or skipped", async (t) => {
+  const { root, connect } = await start(t);
+  const ada = connect('ada');
+  const inbox = () =>
+    root.rows('SELECT total::int, number::int, preview FROM team.counters JOIN team.latest USING (room)');
+  await ada.insert('team.messages', { room: 1, body: '', attachment: new File(['x'], 'plan.txt') });
+  await assert.rejects(ada.insert('team.messages', { room: 1, body: 'Rejected\x01' }), { sqlstate: '23514' });
+  await assert.rejects(connect('cem').insert('team.messages', { room: 2, body: 'Outsider' }), { sqlstate: '42501' });
+  await root.ok(`INSERT INTO team.messages (id, room, body) SELECT id, room, 'Skipped' FROM team.messages
+    ON CONFLICT DO NOTHING`);
+  assert.deepEqual(await inbox(), [[1, 1, 'plan.txt']]);
+  await root.ok("INSERT INTO team.messages (id, room, body) VALUES (1, 1, 'Older')");
+  assert.deepEqual(await inbox(), [[2, 2, 'plan.txt']]);
+  await root.ok('DELETE FROM team.messages WHERE TRUE');
+  await ada.insert('team.messages', { room: 1, body: 'Again' });
+  assert.deepEqual(await inbox(), [[3, 3, 'Again']]);
+  assert.deepEqual(await root.rows('SELECT user_id, numbers FROM team.sent ORDER BY 1'), [
+    ['ada', [3, 1]],
+    ['root', [2]],
+  ]);
+});
+
 test('only members can search, and only the admin can replace the invitation', async (t) => {
   const { root, post, connect, invitation } = await start(t);
   const [ada, ben, cem] = ['ada', 'ben', 'cem'].map(connect);
@@ -482,6 +505,12 @@ test('a database of the released template keeps its messages, marks and files', 
   await ada.sql(page.TRIM_SENT as string, [1, 2]);
   assert.deepEqual(await root.rows("SELECT numbers FROM team.sent WHERE user_id = 'ada'"), [[[6]]]);
   assert.equal(await countUnread(ada), 2);
+
+  // Sending continues the numbers, and does not mark the room as read.
+  const total = Number(await root.value('SELECT total FROM team.counters WHERE room = 1'));
+  await ada.insert('team.messages', { room: 1, body: 'New' });
+  const now = await readNewestRoom(ada);
+  assert.deepEqual([now.last!.preview, +now.last!.number, now.seen, now.unread], ['New', total + 1, 2, 2]);
 });
 
 test('a search for a rare word does not grow with the room', { ...long, singleGroup: 'timing' }, async (t) => {
