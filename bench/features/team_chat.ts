@@ -185,7 +185,9 @@ class Chat extends Team {
     const { id } = this.rooms[room];
     const body = bodyOf(this.sent++);
     this.undelivered += viewers;
-    await this.run(sender, 'start_typing', id);
+    const { rooms, large, membersOf } = this.workload;
+    const members = room === rooms ? large.members : membersOf(room).length;
+    if (members <= this.variant.maxTypingMembers) await this.run(sender, 'start_typing', id);
     const message = await this.run(sender, 'send_message', null, body, null, id);
     await forEach(readers, CLIENTS, (reader) => this.markRead(reader, message));
   }

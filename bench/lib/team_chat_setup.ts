@@ -39,6 +39,8 @@ export class Variant {
   readonly marks: Marks;
   /** True if the page follows one room besides the open one. */
   readonly preloads: boolean;
+  /** The page sends no typing indicators in a larger room. */
+  readonly maxTypingMembers: number;
 
   constructor(
     readonly name: string,
@@ -53,6 +55,7 @@ export class Variant {
     this.statements = parseStatements(this.migrations.join('\n'));
     const page = readAll('web/src').join('\n');
     this.preloads = page.includes('usePreload');
+    this.maxTypingMembers = Number(/MAX_TYPING_MEMBERS = (\d+)/.exec(page)?.[1] ?? Infinity);
     this.marks = {
       intervalMs: Number(/MARK_READ_MS = ([\d_]+)/.exec(page)?.[1].replaceAll('_', '') ?? 0),
       sendsFirst: page.includes('sendAndPause'),

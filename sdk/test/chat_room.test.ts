@@ -459,6 +459,73 @@ async function checkDraft(room: Room) {
   assert.doesNotMatch(await page.evaluate('JSON.stringify(localStorage)'), /secret|A view/);
 }
 
+/** A list that stays open follows a filter whose bound moves, and shows the reactions and quotations of its rows. */
+async function checkBusy({ page, root, send, reads, shows, stores, message, capture }: Room) {
+  await send('Quoted');
+  await reads('Quoted');
+  const filters = "SELECT query FROM system.live WHERE query LIKE '%team.messages%id >= coalesce%'";
+  const bounds = new Set<unknown>();
+  // Each round waits for the list, so that the server reports it as a change of its own.
+  for (let round = 0; bounds.size < 2; round++) {
+    assert.ok(round < 40, 'the bound has not moved');
+    const texts = notes(`Round ${round}:`, round < 5 ? 1 : 20);
+    await root.ok(
+      `INSERT INTO team.messages (room, sender, body)
+        SELECT room, user_id, unnest($1::text[]) FROM team.members WHERE name = 'Ada'`,
+      [texts],
+    );
+    await reads(texts.at(-1)!);
+    for (const [query] of await root.rows(filters)) bounds.add(query);
+  }
+
+  assert.equal(await page.locator('article').count(), 50);
+  await shows('.unread');
+
+  // The oldest message's reactions follow more than a page of others.
+  await page.goto('about:blank');
+  await root.all(`INSERT INTO team.messages (room, sender, body, reply_to)
+      SELECT room, 'ben', 'Reply', id FROM team.messages WHERE body = 'Quoted';
+    INSERT INTO team.reactions SELECT room, id, '🎉', 'user' || i
+      FROM (SELECT room, id FROM team.messages ORDER BY id DESC LIMIT 50) m, generate_series(1, 5) i`);
+  await page.goBack();
+  await eventually(async () => {
+    await page.locator('.thread').evaluate((thread) => thread.scrollTo({ top: 0 }));
+    assert.deepEqual(await page.locator('.quote > *').allTextContents(), ['Ada', 'Quoted']);
+  });
+  await shows('.reaction', ...Array(50).fill('🎉 5'));
+  await capture('busy');
+  await root.ok("UPDATE team.messages SET body = 'Edited' WHERE body = 'Quoted'");
+  await shows('.quote blockquote', 'Edited');
+  await root.ok("DELETE FROM team.messages WHERE body = 'Edited'");
+  await message('Reply').getByText('Deleted message').waitFor();
+  await stores('SELECT count(*)::int FROM team.reactions', [250]);
+}
+
+async function checkTyping({ page, root, field, send, reads, press, button, shows }: Room) {
+  const join = (from: number, to: number) =>
+    root.all(`INSERT INTO team.people SELECT 'u' || i, 'User ' || i FROM generate_series(${from}, ${to}) i;
+      INSERT INTO team.members (room, user_id)
+        SELECT id, 'u' || i FROM team.rooms, generate_series(${from}, ${to}) i`);
+  let requests = 0;
+  page.on('request', (request) => request.postData()?.includes('typing') && requests++);
+  for (const [from, members, expected] of [
+    [3, 100, 1],
+    [101, 101, 0],
+  ]) {
+    await join(from, members);
+    await page.reload(); // resets the interval between indicators
+    await field('Message').waitFor();
+    await press(button('Members'));
+    await page.locator('aside').getByText(`User ${members}`).waitFor();
+    await press(button('Close'));
+    await shows('aside');
+    requests = 0;
+    await send(`To ${members}`);
+    await reads(`To ${members}`);
+    await eventually(() => assert.equal(requests, expected));
+  }
+}
+
 async function checkKeyboard({ page, post, reads, field, button, shows, stores }: Room) {
   const links = notes('https://example.org/', 50).map((text) => text.replace(' ', ''));
   await post(...links, 'First', 'Second');
@@ -495,6 +562,9 @@ test('a phone: the toolbar, offline changes and drafts', (t) =>
 test('a desktop: ordinary text, the keyboard and unread messages', (t) =>
   run(t, 'desktop', checkText, checkKeyboard, checkUnread));
 test('a desktop: messages that were never on the screen', (t) => run(t, 'desktop', checkUnseen));
+test('a desktop: typing indicators end above 100 members', (t) => run(t, 'desktop', checkTyping));
+test('a desktop: a busy room', long, (t) => run(t, 'desktop', checkBusy));
+test('a phone: a busy room', long, (t) => run(t, 'phone', checkBusy));
 test('a desktop: a list that is behind the inbox', long, (t) => run(t, 'desktop', checkBehind));
 test('a desktop: edits and replies to deleted messages', long, (t) => run(t, 'desktop', checkEdits));
 test('a phone: messages that were never on the screen', long, (t) => run(t, 'phone', checkUnseen));

@@ -13,6 +13,8 @@ interface Props {
   room: string;
   /** The names that can be mentioned. */
   names: string[];
+  /** True if the other members are notified while the user types. */
+  reportsTyping: boolean;
   /** The author and the text of the message that the user replies to. */
   quoted?: string;
   onUnquote(): void;
@@ -39,7 +41,7 @@ const onEnter = (submit: () => void) => (event: KeyboardEvent) => {
   }
 };
 
-export function Composer({ me, room, names, quoted, onUnquote, onSend }: Props) {
+export function Composer({ me, room, names, reportsTyping, quoted, onUnquote, onSend }: Props) {
   const [text = '', setText] = useDraft(me, room);
   const [fileName, file, setFile] = useDraftFile(me, room);
   const [refusal, setRefusal] = useState('');
@@ -95,7 +97,7 @@ export function Composer({ me, room, names, quoted, onUnquote, onSend }: Props) 
     setCaret(selectionEnd);
     setSteps(0);
     setText(value);
-    if (Date.now() - typedAt.current > 2000) {
+    if (reportsTyping && Date.now() - typedAt.current > 2000) {
       typedAt.current = Date.now();
       client.insert('team.typing', { room }).catch(ignore); // Writes to a stream are never queued.
     }

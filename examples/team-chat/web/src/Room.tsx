@@ -15,7 +15,7 @@ import { Closed, Members, Search, usePanel } from './Panels';
 import { Online } from './presence';
 import { Mute, useCloseNotifications } from './push';
 import { DISMISS_MENTIONS, findContext, findFirstUnread, type InboxRow, loadOlder } from './queries';
-import { MEMBERS, type MessageRow, TYPING } from './queries';
+import { MAX_TYPING_MEMBERS, MEMBERS, type MessageRow, TYPING } from './queries';
 import { save, Unsaved } from './Unsaved';
 import { Alert, useAction } from './ui';
 import { sendMarks, type useInbox } from './useInbox';
@@ -245,6 +245,7 @@ export function Room({ me, room, inbox, linked }: Props) {
             <Composer
               me={me.id}
               names={members.filter(({ user_id }) => user_id !== me.id).map(({ name }) => name)}
+              reportsTyping={members.length > 0 && members.length <= MAX_TYPING_MEMBERS}
               room={room.id}
               quoted={replyTo && (quoted ? `${nameOf(quoted.sender)}: ${toQuote(quoted)}` : noQuote)}
               onUnquote={() => setReplyTo(undefined)}

@@ -137,6 +137,8 @@ export const REACT = 'INSERT INTO team.reactions (room, message, emoji) VALUES (
 export const UNREACT = `
   DELETE FROM team.reactions WHERE room = $1 AND message = $2 AND emoji = $3 AND sender = CURRENT_USER()`;
 
+/** An indicator reaches every viewer twice, as it begins and expires, so the pages of a larger room send none. */
+export const MAX_TYPING_MEMBERS = 100;
 export const TYPING = 'SELECT room, sender, typed_at, draft FROM team.typing WHERE room = $1';
 
 export type MemberRow = RowOf<typeof MEMBERS>;
