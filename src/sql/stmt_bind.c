@@ -64,7 +64,7 @@ static enum form form_of(struct kl_slice stmt) {
         kl_sql__scan(&s, &t);
     } while (t.punct == '(');
     for (size_t i = 0; t.kind == KL_TOK_WORD && i < KL_LEN(known); i++) {
-        if (kl_slice_ieq_str(t.text, known[i].word)) {
+        if ((t.text.ptr[0] | 0x20) == known[i].word[0] && kl_slice_ieq_str(t.text, known[i].word)) {
             return kl_slice_ieq_str(t.text, "update") && updates_user_storage(&s) ? FORM_COMMAND : known[i].form;
         }
     }
@@ -302,6 +302,39 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
 #define TOKEN_BYTES (2 + 64) /* the namespace of a restricted token, between two markers */
 #define PREFIX_BYTES (190 + TOKEN_BYTES + PATH_BYTES)
 
+/* Writes at most PATH_BYTES + 1 bytes that identify the session's search path, and returns their number.
+ *
+ * A connection's setting is written as it is, because resolving it costs more than the rest of a cached statement's
+ * binding. Its resolution depends only on other parts of the key and on the namespaces, whose changes evict all plans.
+ * Temporary namespaces do not, so a path that names one by its number is resolved. */
+static size_t put_search_path(const struct kl_sql_ctx *ctx, char *buf) {
+    const struct kl_session *s = ctx->session;
+    if (s->connection != NULL && !s->in_view && !s->skips_usage) {
+        kl_auto_arena arena;
+        kl_arena_init(&arena, 0);
+        struct kl_slice text;
+        if (kl_settings_get(s->connection->settings, KL_S("search_path"), &arena, &text, NULL) == KL_OK &&
+            text.len <= PATH_BYTES && strcasestr(text.ptr, "pg_temp_") == NULL) {
+            buf[0] = '\3';
+            memcpy(buf + 1, text.ptr, text.len);
+            return 1 + text.len;
+        }
+    }
+
+    struct kl_search_path path;
+    kl_sql_search_path(ctx->cat, s, &path);
+    size_t n = 0;
+    buf[n++] = (char)('0' + path.head);
+    buf[n++] = (char)('0' + path.before_temporary);
+    for (size_t i = 0; i < path.n; i++) {
+        size_t len = strnlen(path.names[i], 64);
+        buf[n++] = '\2';
+        memcpy(buf + n, path.names[i], len);
+        n += len;
+    }
+    return n;
+}
+
 /* Builds the prefix of the plan cache key in `buf`. It encodes everything that a plan depends on other than the
  * fingerprint and the catalog version. */
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
@@ -309,7 +342,7 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
     const uint8_t fields[] = {s->role, kl_auth_bypasses_policies(s), kl_session_delegate(s).len > 0, s->in_definer,
         ctx->http_options, ctx->users, ctx->executor, (bool)ctx->live, (bool)ctx->inferred, (bool)ctx->as_of,
         kl_user_is_api_key(s->user), ctx->sends_only_selected, ctx->is_stored_code, (uint8_t)kl_auth_grantee(s),
-        s->lacks_user};
+        s->lacks_user, s->connection != NULL};
     size_t n = 0;
     for (; n < KL_LEN(fields); n++) {
         buf[n] = (char)('0' + fields[n]);
@@ -336,16 +369,7 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
         n += KL_TEMPORARY_NAME_BYTES;
     }
 
-    struct kl_search_path path;
-    kl_sql_search_path(ctx->cat, s, &path);
-    buf[n++] = (char)('0' + path.head);
-    buf[n++] = (char)('0' + path.before_temporary);
-    for (size_t i = 0; i < path.n; i++) {
-        size_t len = strnlen(path.names[i], 64);
-        buf[n++] = '\2';
-        memcpy(buf + n, path.names[i], len);
-        n += len;
-    }
+    n += put_search_path(ctx, buf + n);
     buf[n++] = '\0';
     return kl_slice(buf, n);
 }

@@ -55,7 +55,7 @@ static inline void kl_sql__scan_init(struct kl_lexer *s, struct kl_slice text) {
 void kl_sql__scan(struct kl_lexer *s, struct kl_tok *ret);
 /* Consumes the character `punct` if it is next, without building a token, and returns whether it was. */
 bool kl_sql__scan_punct(struct kl_lexer *s, char punct);
-/* Skips brackets, commas, integers and white space, which make up much of a long INSERT. Returns the end of the last
+/* Skips tokens without building them, but no semicolon, quoted token or comment. Returns the end of the last
  * token that was skipped, or `last` if there was none. */
 const char *kl_sql__scan_plain(struct kl_lexer *s, const char *last);
 /* Returns the first occurrence of `comment` in the white space and comments of `text`, or NULL. Text in a string or in

@@ -3,7 +3,10 @@
  * A statement extends from its first token to its last. Comments and white space around it are dropped, and those
  * inside it are kept. A semicolon inside the parentheses of EXECUTE AS USER does not end the statement, so that the
  * parser for that statement can report a specific error. Neither does one in the BEGIN ATOMIC body of a function.
- * EXECUTE AS USER name STRICT extends to the end of the text, so the wrapped SQL cannot start another statement. */
+ * EXECUTE AS USER name STRICT extends to the end of the text, so the wrapped SQL cannot start another statement.
+ *
+ * Every request is split, so the lexer reads only a statement's first token and its quoted text and comments. The bytes
+ * between them are skipped, except in EXECUTE and in the definition of a function. */
 #include "sql/lex/lex.h"
 
 #define MAX_BYTES 1048576

@@ -353,25 +353,46 @@ bool kl_sql__scan_punct(struct kl_lexer *s, char c) {
     return true;
 }
 
+/* Returns the first byte from p that is a semicolon or may begin a quoted token or a comment, or else `end`. */
+static const char *find_special(const char *p, const char *end) {
+    static const bool is_candidate[256] = {
+        [';'] = true, ['\''] = true, ['"'] = true, ['`'] = true, ['$'] = true, ['-'] = true, ['/'] = true};
+    for (;; p++) {
+        while (p < end && !is_candidate[(uint8_t)*p]) {
+            p++;
+        }
+        if (end - p < 2) {
+            return p;
+        }
+        bool is_operator = (p[0] == '-' && p[1] != '-') || (p[0] == '/' && p[1] != '*');
+        bool is_parameter = p[0] == '$' && class_of(p + 1) == C_DIGIT;
+        if (!is_operator && !is_parameter) {
+            return p;
+        }
+    }
+}
+
+/* Returns true for a byte that ends the preceding token, unless it is inside quotes or a comment. */
+static inline bool is_separator(const char *p) { return class_of(p) == C_SPACE || class_of(p) == C_PUNCT; }
+
 const char *kl_sql__scan_plain(struct kl_lexer *s, const char *last) {
-    const char *p = s->cur, *end = s->end;
-    while (p < end) {
-        uint8_t c = class_of(p);
-        const char *from = p++;
-        if (c == C_DIGIT) {
-            while (p < end && class_of(p) == C_DIGIT) {
-                p++;
-            }
-            c = p < end && (class_of(p) == C_PUNCT || class_of(p) == C_SPACE) ? C_PUNCT : C_BAD;
-        }
-        if ((c != C_PUNCT && c != C_SPACE) || *from == ';') {
-            p = from;
-            break;
-        }
-        last = c == C_PUNCT ? p : last;
+    /* Starting only at a separator keeps splitting linear, because the bytes that are given back below contain none. */
+    const char *from = s->cur;
+    if (from == s->end || !is_separator(from)) {
+        return last;
+    }
+
+    /* The special byte may be inside a token, such as E'x' or a$b, so the lexer resumes after the last separator. */
+    const char *p = find_special(from, s->end);
+    while (p > from && p < s->end && !is_separator(p - 1)) {
+        p--;
     }
     s->cur = p;
-    return last;
+
+    while (p > from && class_of(p - 1) == C_SPACE) {
+        p--;
+    }
+    return p > from ? p : last;
 }
 
 const char *kl_sql__find_comment(struct kl_slice text, const char *comment) {

@@ -134,9 +134,7 @@ static void verify(const struct kl_fingerprint_input *in, const struct kl_finger
 
 enum kl_rc kl_sql__cached_fingerprint(struct kl_fingerprint_cache *c, const struct kl_fingerprint_input *in,
     struct kl_fingerprint *ret, struct kl_err *err) {
-    /* The text of a statement without parameters rarely repeats, because it contains the values. */
-    if (c == NULL || in->numbered != NULL || in->n_params == 0 || in->n_params > PARAMS_MAX ||
-        in->stmt.len > TEXT_BYTES_MAX) {
+    if (c == NULL || in->numbered != NULL || in->n_params > PARAMS_MAX || in->stmt.len > TEXT_BYTES_MAX) {
         return kl_sql__fingerprint(in, ret, err);
     }
 

@@ -1,5 +1,5 @@
-/* Remembers the fingerprints of statements with parameters, so that a prepared statement or a statement of a routine is
- * not scanned at each execution. A fingerprint depends on neither the catalog nor the caller, so nothing invalidates
+/* Remembers the fingerprints of repeated texts, so that a prepared or allowed statement, or a statement of a routine,
+ * is not scanned at each execution. A fingerprint depends on neither the catalog nor the caller, so nothing invalidates
  * it. The plan is still looked up each time. A cache belongs to one thread. */
 #ifndef KL_SQL_PLAN_FINGERPRINT_CACHE_H
 #define KL_SQL_PLAN_FINGERPRINT_CACHE_H

@@ -310,6 +310,20 @@ static void cached(void **state) {
     kl_fingerprint_cache_free(cache);
 }
 
+/* Checks that a repeated statement without parameters is not scanned again, and keeps its literals. */
+static void cached_without_params(void **state) {
+    struct kl_fingerprint_cache *cache = kl_fingerprint_cache_new();
+    const struct kl_fingerprint_input in = {
+        .stmt = KL_S("SELECT a FROM t WHERE b = 'it''s'"), .prefix = KL_S("user"), .arena = &arena};
+    for (int i = 0; i < 10; i++) {
+        struct kl_fingerprint got;
+        assert_int_equal(kl_sql__cached_fingerprint(cache, &in, &got, &err), KL_OK);
+        assert_true(got.n_vals == 1 && kl_slice_eq_str(kl_val_slice(&got.vals[0]), "it's"));
+    }
+    assert_int_equal(kl_fingerprint_cache_hits(cache), 8);
+    kl_fingerprint_cache_free(cache);
+}
+
 static int setup(void **state) {
     kl_arena_init(&arena, 0);
     return 0;
@@ -322,6 +336,6 @@ static int teardown(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(values), cmocka_unit_test(preserved_literals),
         cmocka_unit_test(rows), cmocka_unit_test(user_params), cmocka_unit_test(as_text), cmocka_unit_test(many_rows),
-        cmocka_unit_test(cached)};
+        cmocka_unit_test(cached), cmocka_unit_test(cached_without_params)};
     return cmocka_run_group_tests(tests, setup, teardown);
 }

@@ -88,6 +88,65 @@ static void invalid_input_is_rejected(void **state) {
     free(big);
 }
 
+/* Appends the statements of `sql` as splits() expects them, by reading every token. Returns false if a quote or a
+ * comment is unterminated. */
+static bool split_by_tokens(const char *sql, struct kl_buf *out) {
+    struct kl_lexer lexer;
+    struct kl_tok t;
+    const char *first = NULL, *last = NULL;
+    kl_sql__scan_init(&lexer, kl_slice_str(sql));
+    do {
+        kl_sql__scan(&lexer, &t);
+        if (t.kind == KL_TOK_BAD && t.flags & (KL_TOK_OPEN_COMMENT | KL_TOK_OPEN_QUOTE)) {
+            return false;
+        }
+        if (t.kind != KL_TOK_END && t.punct != ';') {
+            first = first != NULL ? first : t.text.ptr;
+            last = t.text.ptr + t.text.len;
+        } else if (first != NULL) {
+            kl_buf_printf(out, "%s%.*s", out->len > 0 ? "|" : "", (int)(last - first), first);
+            first = NULL;
+        }
+    } while (t.kind != KL_TOK_END);
+    kl_buf_u8(out, 0);
+    return true;
+}
+
+/* Checks that skipping text does not change the statements, for random sequences of the bytes that affect tokens. */
+static void same_as_tokens(void **state) {
+    static const char *const pieces[] = {" ", " ", "\n", ";", ",", "(", "'", "'", "\"", "`", "\\", "$", "$a$", "$1",
+        "-", "/", "*", "/*", "*/", "+", ".", ":", "1", "e", "x", "U&", "a"};
+    uint64_t random = 1;
+    for (int i = 0; i < 100000; i++) {
+        kl_auto_buf sql = {0};
+        kl_auto_buf want = {0};
+        kl_buf_puts(&sql, "s ");
+        for (int k = 0; k < i % 14; k++) {
+            random = random * 6364136223846793005u + 1442695040888963407u;
+            kl_buf_puts(&sql, pieces[(random >> 33) % KL_LEN(pieces)]);
+        }
+        kl_buf_u8(&sql, 0);
+        if (split_by_tokens(sql.data, &want)) {
+            splits(sql.data, want.data);
+        } else {
+            fails(sql.data, sql.len - 1, KL_E_BATCH_PARSE, "Unterminated");
+        }
+    }
+}
+
+/* Checks that the text between two special bytes is skipped at once, and that a text without separators is not
+ * searched again for each token. */
+static void skips_plain_text(void **state) {
+    const char *sql = " t SET a = a - $1 / 2.5 WHERE b.c IN ($2,$3) AND d = x+E'y'";
+    struct kl_lexer lexer;
+    kl_sql__scan_init(&lexer, kl_slice_str(sql));
+    assert_string_equal(kl_sql__scan_plain(&lexer, NULL), " x+E'y'");
+    assert_string_equal(lexer.cur, "x+E'y'");
+
+    kl_sql__scan_init(&lexer, KL_S("+a+b c"));
+    assert_null(kl_sql__scan_plain(&lexer, NULL));
+}
+
 static int setup(void **state) {
     kl_arena_init(&arena, 0);
     return 0;
@@ -98,6 +157,7 @@ static int teardown(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(statements), cmocka_unit_test(invalid_input_is_rejected)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(statements), cmocka_unit_test(same_as_tokens),
+        cmocka_unit_test(skips_plain_text), cmocka_unit_test(invalid_input_is_rejected)};
     return cmocka_run_group_tests(tests, setup, teardown);
 }
