@@ -422,9 +422,11 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         ctx.cache = NULL;
     }
 
-    /* Since the request was matched, its key may have been dropped, or another object may have got the name. */
+    /* If the catalog has changed since the request was matched, its key may have been dropped, or another object may
+     * have got the name. */
     enum kl_rc rc = KL_OK;
-    if (r->is_allowed_operation && r->do_block == NULL && s->part == r->request->parts) {
+    if (r->is_allowed_operation && r->do_block == NULL && s->part == r->request->parts &&
+        (own || kl_cat_version(ctx.cat) != r->matched_version)) {
         rc = kl_user_statements_check_again(r, ctx.cat);
     }
     if (rc == KL_OK && s->step != NULL) {

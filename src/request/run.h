@@ -92,6 +92,7 @@ struct kl__run {
     struct kl_type *inferred;            /* receives inferred parameter types; see struct kl_sql_ctx */
     uint64_t access_generation;          /* kl_tokens_generation when the request began (access.h) */
     int64_t timeout_ms;                  /* statement_timeout as parsed from the settings; 0 means no timeout */
+    uint64_t matched_version;            /* the catalog version against which the request was matched */
     bool is_allowed_operation;           /* only an allowed operation admits the request (user_statements.h) */
     bool timeout_is_explicit;            /* true if the client set the timeout */
     /* The comment that ends the request's SQL; see marks.h. */

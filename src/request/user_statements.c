@@ -24,6 +24,7 @@ struct request {
     const struct kl_namespace *ns;
     struct kl_allowed *entry;
     bool is_operation;
+    uint64_t version; /* of that snapshot */
 };
 
 /* An operation must be alone in its request. Otherwise a later statement could roll it back, or prolong its locks. */
@@ -144,7 +145,7 @@ static struct kl_allowed *find_entry(const struct kl_namespace *ns, const struct
         kl_request_key_add(&key, r->parts[i].sql);
     }
     struct kl_allowed *entry = key.problem == NULL ? kl_allowed_find(ns, kl_request_key_view(&key)) : NULL;
-    if (entry != NULL) {
+    if (entry != NULL || (key.problem == NULL && !key.may_collapse)) {
         return entry;
     }
 
@@ -171,6 +172,7 @@ static bool match(const struct kl_engine *e, const struct kl_cat *cat, struct re
     }
 
     const struct kl_operation_request operation = operation_of(r);
+    r->version = kl_cat_version(cat);
     r->ns = kl_cat_namespace(cat, operation.ns);
     if (r->ns == NULL) {
         r->ns = kl_cat_namespace(cat, kl_cat_resolve_namespace(cat, operation.ns));
@@ -218,6 +220,7 @@ enum kl_rc kl_user_statements_check(struct kl__run *r) {
     struct request request = request_of(r->request);
     KL_TRY(is_exempt(r->request) ? KL_OK : check(r->engine, &request, r->err));
     r->is_allowed_operation = request.is_operation && kl_user_statements_restrict(r->engine, request.session);
+    r->matched_version = request.version;
     return KL_OK;
 }
 

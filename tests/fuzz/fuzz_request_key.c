@@ -91,11 +91,12 @@ static void check(struct kl_slice sql) {
     }
     tokenize(sql, sent);
     check_key(&key, sent);
+    const bool may_collapse = key.may_collapse;
 
     kl_auto_buf text = {0};
     kl_request_key_init(&key, false);
     kl_request_key_add_collapsed(&key, sql, &text);
-    KL_ASSERT(key.problem == NULL);
+    KL_ASSERT(key.problem == NULL && (may_collapse || !key.has_collapsed));
     tokenize(kl_buf_view(&text), entry);
     check_key(&key, entry);
     check_expansion(sent, entry);

@@ -192,11 +192,25 @@ static void put_gap(struct kl_slice gap, struct kl_buf *text) {
     }
 }
 
+/* Returns true if the token may begin the second element of a repeatable list. `recent` describes the previous four
+ * tokens with one byte each, and is updated. */
+static inline bool may_repeat(uint32_t *recent, const struct kl_tok *t) {
+    uint8_t symbol = (uint8_t)t->punct;
+    if (t->kind == KL_TOK_PARAM) {
+        symbol = '$';
+    } else if (t->text.len == 2 && kl_slice_ieq(t->text, KL_S("in"))) {
+        symbol = 'i';
+    }
+    *recent = *recent << 8 | symbol;
+    return *recent == ('i' << 24 | '(' << 16 | '$' << 8 | ',') || *recent == ('$' << 24 | ')' << 16 | ',' << 8 | '(');
+}
+
 /* Appends the tokens of `sql` without the repetitions in `lists`, which may be NULL, like `text`. Returns false if the
  * rest of the string uses a parameter of a repetition. */
 static inline bool put_tokens(
     struct kl_request_key *key, struct kl_slice sql, const struct lists *lists, struct kl_buf *text) {
     size_t n_skipped = 0, n_repetitions = lists != NULL ? lists->n : 0;
+    uint32_t recent = 0;
     struct kl_lexer s;
     kl_sql__scan_init(&s, sql);
     for (struct kl_tok t = {0}; key->problem == NULL;) {
@@ -212,6 +226,7 @@ static inline bool put_tokens(
         if (t.kind == KL_TOK_BAD) {
             key->problem = "it contains an invalid token";
         }
+        key->may_collapse |= may_repeat(&recent, &t);
 
         char digits[16];
         struct kl_slice token = t.text;
@@ -236,7 +251,7 @@ void kl_request_key_init(struct kl_request_key *key, bool is_transaction) {
     key->data[0] = is_transaction;
     key->len = 1;
     key->problem = NULL;
-    key->has_lists = key->has_collapsed = false;
+    key->may_collapse = key->has_lists = key->has_collapsed = false;
 }
 
 void kl_request_key_add(struct kl_request_key *key, struct kl_slice sql) { put_tokens(key, sql, NULL, NULL); }

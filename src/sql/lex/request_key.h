@@ -18,6 +18,7 @@ struct kl_request_key {
     size_t len;
     /* Why no entry can have this key, or NULL. The key is then incomplete. */
     const char *problem;
+    bool may_collapse;  /* false if kl_request_key_add_collapsed would build the same key as kl_request_key_add has */
     bool has_lists;     /* kl_request_key_add_collapsed has found a repeatable list */
     bool has_collapsed; /* it has also removed elements */
     char data[KL_REQUEST_KEY_BYTES];
