@@ -139,6 +139,10 @@ enum kl_rc kl_text_vector_join(
 /* Sets *ret to true if a tsvector in text form matches the query. */
 enum kl_rc kl_text_match_vector(
     struct kl_text_query *q, struct kl_slice vector, struct kl_steps *steps, bool *ret, struct kl_err *err);
+/* Works like kl_text_match_vector for the result of kl_text_vector. It builds that only if the query has a phrase or a
+ * negation. `scratch` must be empty, and the caller frees it. */
+enum kl_rc kl_text_match_lexemes(
+    struct kl_text_query *q, int language, struct kl_slice text, struct kl_buf *scratch, bool *ret, struct kl_err *err);
 
 /* ---- ranking ---- */
 /* Computes a BM25 score with equal weights for all words, or 0 if the document does not match. Each further occurrence

@@ -74,6 +74,23 @@ static enum kl_rc eval_call_many(const struct kl_expr *e, struct kl_eval *ev, st
     return call_with(e, ev, vals, ret, err);
 }
 
+/* Evaluates vector @@ query. The result of to_tsvector is usually not built, because that must stem and sort all words,
+ * whereas a match examines only those that begin like a word of the query. */
+static enum kl_rc eval_match(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    static const struct kl_func lexemes_match = {.name = "@@", .fn = kl_func__lexemes_match};
+    const bool is_reversed = e->func->fn == kl_func__matches_vector;
+    const struct kl_expr *vector = e->args[is_reversed];
+    if (vector->kind != KL_EXPR_KIND_CALL || vector->func->fn != kl_func__to_tsvector ||
+        !(vector->flags & KL_EXPR_ROW)) {
+        return eval_call(e, ev, ret, err);
+    }
+    struct kl_expr *args[] = {vector->args[vector->n_args - 1], e->args[!is_reversed], vector->args[0]}, call = *e;
+    call.func = &lexemes_match;
+    call.args = args;
+    call.n_args = 1 + vector->n_args;
+    return eval_call(&call, ev, ret, err);
+}
+
 /* ---- argument matching ---- */
 
 const char *kl_func__cast_function(struct kl_type to) {
@@ -179,6 +196,9 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, kl_sig_result(f, args), args, n, &e, err));
     e->func = f;
     e->eval = n <= LOCAL_ARGS ? eval_call : eval_call_many;
+    if (f->fn == kl_func__vector_matches || f->fn == kl_func__matches_vector) {
+        e->eval = eval_match;
+    }
     e->flags |= (f->flags & KL_FUNC_VOLATILE ? KL_EXPR_VOLATILE : 0) |
                 (f->flags & KL_FUNC_STABLE || reads_zone_database(f, args) ? KL_EXPR_STATEMENT : 0);
     if ((f->flags & KL_FUNC_CALLED_ON_NULL) && !(f->flags & KL_FUNC_NULLABLE)) {

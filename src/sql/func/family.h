@@ -13,6 +13,8 @@
 #define F(name, params, result, flags, fn) kl_func_fn fn;
 #include "sql/func/func.def"
 #undef F
+/* Implements to_tsvector(language, text) @@ query. Its arguments are the text, the query and the optional language. */
+kl_func_fn kl_func__lexemes_match;
 
 /* Returns an empty buffer for a result, which counts toward the user's memory limit. */
 static inline struct kl_buf kl_func__buf(const struct kl_eval *ev) {

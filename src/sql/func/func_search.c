@@ -163,6 +163,17 @@ static enum kl_rc match(KL_FUNC_ARGS, bool stored) {
 enum kl_rc kl_func__text_matches(KL_FUNC_ARGS) { return match(e, ev, args, ret, err, false); }
 enum kl_rc kl_func__text_matches_query(KL_FUNC_ARGS) { return match(e, ev, args, ret, err, true); }
 
+enum kl_rc kl_func__lexemes_match(KL_FUNC_ARGS) {
+    struct kl_text_query *q;
+    int language;
+    bool matches;
+    kl_auto_buf scratch = kl_func__buf(ev);
+    KL_TRY(query_of(e, args, true, &language, &q, err));
+    KL_TRY(kl_text_match_lexemes(q, language, kl_val_slice(&args[0]), &scratch, &matches, err));
+    *ret = kl_val_bool(matches);
+    return KL_OK;
+}
+
 /* ---- ranking ---- */
 
 static enum kl_rc rank(KL_FUNC_ARGS, bool stored) {

@@ -197,6 +197,30 @@ test("PostgreSQL's functions do not fold, with or without an index, but a questi
   );
 });
 
+test('to_tsvector() @@ finds the same rows as a stored tsvector', async () => {
+  const all = Object.values(examples).flat();
+  const strings = all.flatMap(([, ...texts]) => texts.map((text) => text.replace(/[[\]]/g, '')));
+  strings.push('The Settings of invoices', 'École and ecole', 'it@example.com is it', '');
+  const words = [...all.map(([query]) => query), 'the', 'setting', 'école', 'ecole', 'invoice or école', 'it'];
+  const formulas = ['invo:*', 'sett:D', 'sett:A', 'é:*', 'invoice & !paid', 'e:* & (setting | ecole)'];
+  await root.all(`CREATE TABLE s.documents (language TEXT, body TEXT, words TSVECTOR);
+    INSERT INTO s.documents SELECT language, body, to_tsvector(language::regconfig, body)
+      FROM unnest(ARRAY['simple', 'english', 'french']) language, unnest(ARRAY[${strings.map(literal)}, NULL]) body`);
+
+  const queries = `(SELECT unnest(ARRAY[websearch_to_tsquery(w), plainto_tsquery('simple', w), question_to_tsquery(w), NULL])
+      FROM unnest(ARRAY[${words.map(literal)}]) w
+    UNION ALL SELECT to_tsquery(f) FROM unnest(ARRAY[${formulas.map(literal)}]) f) q(query)`;
+  const count = async (condition: string) =>
+    Number(await root.value(`SELECT count(*) FROM s.documents, ${queries} WHERE ${condition}`));
+  const vector = 'to_tsvector(language::regconfig, body)';
+  assert.ok((await count('words @@ query')) > strings.length);
+  assert.equal(await count(`(${vector} @@ query) IS DISTINCT FROM (words @@ query)`), 0);
+  assert.equal(
+    await count(`language = 'english' AND (query @@ to_tsvector(body)) IS DISTINCT FROM (words @@ query)`),
+    0,
+  );
+});
+
 const alphabets = [
   'abefikéñüộǆ123',
   'αβγάέϊΐ',
