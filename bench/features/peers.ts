@@ -2,7 +2,6 @@
 //
 //   make bench NAME=peers [ARGS='--users 200 --seconds 5 kalamdb zero']
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -13,8 +12,7 @@ import {
   peerTables,
   VARIANTS,
 } from '../../scripts/docs/benchmark_peers.js';
-import { makeTempDir } from '../../tests/it/lib/server.js';
-import { INSTALLED } from '../peers/processes.js';
+import { INSTALLED, measureIsolated } from '../peers/processes.js';
 import { ROOM_SIZE } from '../peers/workload.js';
 
 const { values, positionals } = parseArgs({
@@ -33,24 +31,9 @@ assert.ok(
   `--users must be a multiple of ${ROOM_SIZE}`,
 );
 
-/** Measures a variant in a network namespace that has only loopback, because Zero listens on all addresses. */
 function measure(variant: string, users: number): PeerRun {
   console.log(`${variant} with ${users} users`);
-  const file = join(makeTempDir(), 'run.json');
-  const unprivileged = process.getuid!() === 0 ? [] : ['--map-current-user', '--keep-caps'];
-  const namespaces = [...unprivileged, '--net', '--ipc', '--pid', '--mount-proc', '--kill-child'];
-  const loopback = ['sh', '-c', 'ip link set lo up && exec "$@"', 'sh'];
-  const program = [
-    process.execPath,
-    '--import=tsx',
-    'bench/peers/measure.ts',
-    variant,
-    `${users}`,
-    values.seconds,
-    file,
-  ];
-  execFileSync('unshare', [...namespaces, ...loopback, ...program], { stdio: 'inherit' });
-  return JSON.parse(readFileSync(file, 'utf8'), (_, v) => (typeof v === 'number' ? Number(v.toFixed(3)) : v));
+  return measureIsolated('bench/peers/measure.ts', variant, `${users}`, values.seconds);
 }
 
 const readInstalled = (path: string) => readFileSync(join(INSTALLED, path), 'utf8');
