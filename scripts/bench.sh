@@ -39,6 +39,7 @@ page)
     prepare
     [[ " ${arguments[*]:-peers} " != *" peers "* ]] || install_peers
     [[ " ${arguments[*]:-interfaces} " != *" interfaces "* ]] || prepare_interfaces
+    [[ " ${arguments[*]:-assistant} " != *" assistant "* ]] || scripts/setup-clients.sh gateway
     tsx bench/results/publish.ts "${arguments[@]}" && tsx scripts/generate.ts
     ;;
 live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
@@ -55,6 +56,7 @@ all_users | applications | backup | chat | checkpoints | cold_neighbors | commit
     policies | python | queue | routines | statements | team_chat | topics | tpch | triggers | writes)
     prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
+assistant) prepare gateway && tsx bench/features/assistant.ts "${arguments[@]}" ;;
 connectors) prepare kafka && tsx bench/features/connectors.ts "${arguments[@]}" ;;
 interfaces) prepare && prepare_interfaces && tsx bench/features/interfaces.ts "${arguments[@]}" ;;
 peers) prepare && install_peers && tsx bench/features/peers.ts "${arguments[@]}" ;;
@@ -62,9 +64,9 @@ streams) prepare durable-streams && tsx bench/features/streams.ts "${arguments[@
 search) prepare && for part in search search_filtered search_text; do tsx "bench/features/$part.ts"; done ;;
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
-    echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, chat," \
-        "checkpoints, cluster, cold_neighbors, commits, connections, connectors, encryption, everyday, groups," \
-        "growth, history, interfaces," \
+    echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, assistant, backup," \
+        "chat, checkpoints, cluster, cold_neighbors, commits, connections, connectors, encryption, everyday," \
+        "groups, growth, history, interfaces," \
         "joins, langgraph, locks, memory, million, overheads, peers, pgwire, policies, python, queries, queue," \
         "routines, search, statements, streams, team_chat, topics, tpch, triggers and writes" >&2
     exit 2

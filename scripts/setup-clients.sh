@@ -107,6 +107,7 @@ for name in "$@"; do
     pgx) install_set pgx go from_go ;;
     pocketbase) install_set pocketbase go from_go_modules ;; # only for bench/peers, like zero
     zero) install_set zero npm from_npm ;;
+    gateway) install_set gateway npm from_npm ;; # only for bench/assistant
     sqlx) install_set sqlx cargo from_crates ;;
     jdbc) install_set jdbc mvn from_maven ;;
     kafka | flink | supabase-kotlin) install_set "$name" mvn from_pom ;;

@@ -1,5 +1,6 @@
 // Defines the benchmarks that feed the benchmarks page, and the conditions under which their results are published.
 import { APPLICATIONS_FILE, APPLICATIONS_OUTPUT } from './benchmark_applications.js';
+import { ASSISTANT_FILE, ASSISTANT_OUTPUT } from './benchmark_assistant.js';
 import {
   CHAT_FILE,
   CHAT_OUTPUT,
@@ -32,6 +33,7 @@ export const PARTS = {
     output: TEMPLATE_OUTPUT,
   },
   peers: { command: 'tsx bench/features/peers.ts', output: PEERS_OUTPUT },
+  assistant: { command: 'tsx bench/features/assistant.ts', output: ASSISTANT_OUTPUT },
   chat: { command: 'tsx bench/features/chat.ts sustained', output: CHAT_OUTPUT },
   groups: { command: 'tsx bench/features/groups.ts', output: GROUPS_OUTPUT },
   applications: {
@@ -114,6 +116,7 @@ export function publishedFiles(
     [DELIVERY_FILE]: delivery?.results,
     [TEMPLATE_FILE]: template?.results,
     [PEERS_FILE]: peers?.results,
+    [ASSISTANT_FILE]: runs.assistant?.results,
     [CHAT_FILE]: chat?.results,
     [GROUPS_FILE]: groups?.results,
     [APPLICATIONS_FILE]: applications?.results,
