@@ -7,15 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { AssistantOptions, AssistantRun } from '../../scripts/docs/benchmark_assistant.js';
 import { cpuMsOf, memoryMb, startProcess } from '../peers/processes.js';
 import { type Exchange, Page } from './page.js';
-import {
-  createUsers,
-  fail,
-  forEachConcurrently,
-  HISTORY,
-  REPLY_MS,
-  type Side,
-  STREAM_GRACE_SECONDS,
-} from './workload.js';
+import { createUsers, fail, forEachConcurrently, HISTORY, REPLY_MS, type Side } from './workload.js';
 
 /** One of this many replies is interrupted. */
 const INTERRUPT_EVERY = 50;
@@ -92,9 +84,6 @@ assert.ok(
 assert.ok(Object.values(memory).every(Boolean), 'the processes of a server were not found');
 
 await pages[0].exchange({ meanwhile: (prompt) => side.checkIsolation(pages[1].user, pages[0].user, prompt) });
-await sleep(STREAM_GRACE_SECONDS * 1000);
-const idleSeconds = Math.min(5, options.seconds / 4);
-const idle = await measureCpu(() => sleep(idleSeconds * 1000));
 
 // A new page loads the conversation from the database.
 await forEachConcurrently(
@@ -113,7 +102,6 @@ const run: AssistantRun = {
   cpu_ms: ofEachServer(({ processName }) => busy.byName[processName] / exchanges),
   memory_mb: memory,
   worker_cpu_ms: busy.byName.worker / exchanges,
-  idle_cpu_ms: idle.servers / idleSeconds,
   open_cpu_ms: opening.servers / (users.length - 1),
   first_token_p50_ms: firstTokenMs[Math.floor(measured.length * 0.5)],
   first_token_p99_ms: firstTokenMs[Math.floor(measured.length * 0.99)],

@@ -16,8 +16,6 @@ export interface AssistantRun {
   cpu_ms: Record<string, number>;
   memory_mb: Record<string, number>;
   worker_cpu_ms: number;
-  /** The CPU time of all servers per second, while the pages are open and send no prompts. */
-  idle_cpu_ms: number;
   /** The CPU time of all servers for opening a page. */
   open_cpu_ms: number;
   first_token_p50_ms: number;
@@ -43,7 +41,6 @@ const METRICS: { label: string; unit: string; of: (run: AssistantRun) => number;
   { label: "Servers' CPU time for an exchange", unit: 'ms', of: (run) => total(run.cpu_ms), target: 0.25 },
   { label: "Servers' memory", unit: 'MB', of: (run) => total(run.memory_mb), target: 0.2 },
   { label: "Servers' CPU time for opening a page", unit: 'ms', of: (run) => run.open_cpu_ms },
-  { label: "Servers' CPU time per second without prompts", unit: 'ms', of: (run) => run.idle_cpu_ms },
   { label: "Worker's CPU time for an exchange", unit: 'ms', of: (run) => run.worker_cpu_ms },
   { label: 'Time to the first token, p50', unit: 'ms', of: (run) => run.first_token_p50_ms },
   { label: 'Time to the first token, p99', unit: 'ms', of: (run) => run.first_token_p99_ms },
