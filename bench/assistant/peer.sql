@@ -1,5 +1,5 @@
--- The peer's schema. Each operation is one prepared call, which sets the user for its transaction and so needs one round
--- trip. The functions have the caller's privileges, so row-level security applies to them.
+-- The peer's schema. Each operation is one prepared call, which sets the user for its transaction and so needs one
+-- round trip. The functions have the caller's privileges, so row-level security applies to them.
 CREATE ROLE gateway LOGIN;
 CREATE ROLE worker LOGIN;
 

@@ -92,7 +92,7 @@ export async function start(users: User[]): Promise<Side> {
       assert.equal((await session.query(`SELECT FROM messages WHERE user_id = '${owner.name}'`)).tag, 'SELECT 0');
       for (const insert of [
         `(user_id, conversation, body) VALUES ('${owner.name}', ${owner.conversation}, 'text')`,
-        `(user_id, conversation, role, body) VALUES ('${outsider.name}', ${outsider.conversation}, 'assistant', 'text')`,
+        `(user_id, conversation, role, body) VALUES ('${outsider.name}', ${outsider.conversation}, 'assistant', '')`,
       ]) {
         assert.equal((await session.query(`INSERT INTO messages ${insert}`)).error?.code, '42501');
       }
