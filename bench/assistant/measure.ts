@@ -13,6 +13,8 @@ import { createUsers, fail, forEachConcurrently, HISTORY, REPLY_MS, type Side } 
 const INTERRUPT_EVERY = 50;
 /** The cost of an exchange depends on the rate, so the sides are comparable only if both sustain it. */
 const RATE_TOLERANCE = 0.15;
+/** The memory is an average, because that of the gateway varies with its garbage collection. */
+const MEMORY_SAMPLES = 10;
 
 const [sideName, optionsJson, file] = process.argv.slice(2);
 const options: AssistantOptions = JSON.parse(optionsJson);
@@ -24,6 +26,7 @@ const side: Side = await (await import(`./${sideName}.js`)).start(users);
 const worker = [process.execPath, '--import=tsx', 'bench/assistant/worker.ts', sideName, side.address];
 startProcess(worker, process.cwd(), { TMPDIR: tmpdir() });
 
+const sleepUntil = (time: number) => sleep(Math.max(0, time - performance.now()));
 const ofEachServer = <T>(read: (server: Side['servers'][string]) => T) =>
   Object.fromEntries(Object.entries(side.servers).map(([name, server]) => [name, read(server)]));
 
@@ -60,7 +63,7 @@ async function sendPrompts(): Promise<void> {
       waiting.push(page);
     };
     started.push(page.exchange({ interrupt }).then(onCompleted, fail));
-    await sleep(Math.max(0, start + ((n + 1) * 1000) / options.rate - performance.now()));
+    await sleepUntil(start + ((n + 1) * 1000) / options.rate);
   }
   await Promise.all(started);
 }
@@ -70,10 +73,16 @@ const sending = sendPrompts();
 await sleep(REPLY_MS + durationMs / 2);
 const skipped = completed.length;
 const receivedBefore = Page.received;
-const busy = await measureCpu(() => sleep(durationMs));
+const memory = ofEachServer(() => 0);
+const busyStart = performance.now();
+const busy = await measureCpu(async () => {
+  for (let sample = 1; sample <= MEMORY_SAMPLES; sample++) {
+    await sleepUntil(busyStart + (sample * durationMs) / MEMORY_SAMPLES);
+    for (const name in memory) memory[name] += memoryMb(side.servers[name].processName) / MEMORY_SAMPLES;
+  }
+});
 const exchanges = Page.received - receivedBefore;
 const measured = completed.slice(skipped);
-const memory = ofEachServer(({ processName }) => memoryMb(processName));
 isSending = false;
 await sending;
 const rate = exchanges / options.seconds;
