@@ -28,19 +28,6 @@ static bool has_column(const struct kl_table *t, uint32_t id) {
     return false;
 }
 
-static bool has_dropped_columns(const struct kl_table *t) {
-    for (const struct kl_table_version *v = t->versions; v < t->versions + t->n_versions - 1; v++) {
-        size_t n_remaining = 0;
-        for (size_t col = 0; col < t->n_cols; col++) {
-            n_remaining += v->from_current[col] >= 0;
-        }
-        if (n_remaining < v->n_cols) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static bool segment_has_dropped_values(const struct kl_table *t, const struct kl_segment *s) {
     for (const struct kl_segment_col *c = s->cols; s->schema_version < t->version && c < s->cols + s->n_cols; c++) {
         if (c->nulls < s->rows && !has_column(t, c->column_id)) {
@@ -71,7 +58,7 @@ static bool row_has_dropped_values(const struct kl_table *t, struct kl_slice row
 /* Archives the hot rows up to the last one that has a value of a dropped column. */
 static enum kl_rc archive_dropped_values(struct kl__segment_build *like, struct kl_err *err) {
     const struct kl_table *t = like->table;
-    if (!has_dropped_columns(t)) {
+    if (!kl__has_dropped_columns(t)) {
         return KL_OK;
     }
 
@@ -115,9 +102,10 @@ static int64_t schedule_segment(const struct kl_table *t, const struct kl__due_r
     return s.tombstones > 0 ? deadline_s(t, kl_snowflake_ms(s.first_tombstone) / 1000) : 0;
 }
 
-/* Schedules a partition's check for a new segment or delete mark, or for a row with values of a dropped column. */
+/* Schedules a partition's check for a new segment or delete mark, or for a row with values of a dropped column. Such
+ * rows are found by a scan, which follows the statement that drops the column or restores the table. */
 static void schedule_segments(const struct kl__due_record *record, struct kl__due_key *key) {
-    if (record->cf == KL_CF_ROW ? !record->is_scan && !record->is_first_row : record->id >= KL_IDEMPOTENCY_ID) {
+    if (record->cf == KL_CF_ROW ? !record->is_scan : record->id >= KL_IDEMPOTENCY_ID) {
         return;
     }
 
@@ -129,7 +117,7 @@ static void schedule_segments(const struct kl__due_record *record, struct kl__du
         at_s = schedule_segment(t, record);
     } else if (record->cf == KL_CF_DEAD) {
         at_s = kl__due_round(record->now_s * 1000, kl__purge_step_s(t)) + kl__purge_step_s(t);
-    } else if (record->is_scan && row_has_dropped_values(t, record->value, kl_key_row_seq(record->key))) {
+    } else if (row_has_dropped_values(t, record->value, kl_key_row_seq(record->key))) {
         at_s = record->now_s + DROPPED_DELAY_S;
     }
     key->at_s = at_s != 0 ? KL_MAX(at_s, record->not_before_s) : 0;
@@ -308,7 +296,7 @@ enum kl_rc kl__purge_dropped_columns(struct kl_engine *e, struct kl_table *t, co
     const int64_t now_s = kl_clock_wall_ms() / 1000;
     struct kl__due_work work = {
         .engine = e, .key.at_s = now_s, .scope = *scope, .table = t, .stop = stop, .now_s = now_s};
-    return has_dropped_columns(t) ? expire_segments(&work, err) : KL_OK;
+    return kl__has_dropped_columns(t) ? expire_segments(&work, err) : KL_OK;
 }
 
 const struct kl__due_task kl__segments_task = {.action = "remove expired values from archived files",

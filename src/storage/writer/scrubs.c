@@ -41,6 +41,19 @@ static uint32_t id_in(const struct kl_op *op, struct kl_slice *ret_rest) {
     return has_scope && kl_key_parse(op->key, &scope, &id, ret_rest) == KL_OK ? id : 0;
 }
 
+bool kl__has_dropped_columns(const struct kl_table *t) {
+    for (const struct kl_table_version *v = t->versions; v < t->versions + t->n_versions - 1; v++) {
+        size_t n_remaining = 0;
+        for (size_t col = 0; col < t->n_cols; col++) {
+            n_remaining += v->from_current[col] >= 0;
+        }
+        if (n_remaining < v->n_cols) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool kl__removes_retained_copy(const struct kl_op *op) {
     const uint32_t id = op->cf == KL_CF_DEAD ? id_in(op, &(struct kl_slice){0}) : 0;
     return op->cf == KL_CF_LOG || (id >= KL_IDEMPOTENCY_ID && id != KL_USAGE_ID);

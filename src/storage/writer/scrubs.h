@@ -30,6 +30,8 @@ int64_t kl__scrub_time_s(const struct kl_table *t, int64_t expiry_s);
 /* Returns the time at which the due list removes a hot tombstone. */
 int64_t kl__tombstone_expiry_s(const struct kl_table *t, int64_t deleted_ms);
 
+/* Returns true if an earlier version of the table has a column that the current one lacks. */
+bool kl__has_dropped_columns(const struct kl_table *t);
 /* Returns true if a deletion removes records that may have copies of values, and have a retention period of their own:
  * topic messages, history, stored responses, calls or durable streams. */
 bool kl__removes_retained_copy(const struct kl_op *op);

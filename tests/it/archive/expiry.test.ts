@@ -1,13 +1,17 @@
 // Tests that deleted, overwritten and dropped values leave the query results and then the files, without a statement.
 // Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
 import { adjustableClock } from '../lib/clock.js';
 import { checkData, compact, flush } from '../lib/cold.js';
 import { filesBelow, uploadOk } from '../lib/files.js';
 import { seeded } from '../lib/random.js';
 import { Server, type StartOptions } from '../lib/server.js';
+import { settle } from '../lib/settle.js';
 import { test } from '../lib/test.js';
 import { newMarker, tracesOf } from '../lib/traces.js';
+import { workOf } from '../lib/work.js';
 
 const random = seeded('expiry');
 const markers = (n: number) => Array.from({ length: n }, () => newMarker(random));
@@ -129,6 +133,42 @@ test('the values of dropped columns, tables and indexes, and of cleared topics, 
     [1, 'a'],
     [2, kept],
   ]);
+});
+
+test('a restored table loses the values of a column that was dropped before the backup', async () => {
+  const [dropped, kept] = markers(2) as [string, string];
+  await using db = await start(`CREATE USER TABLE notes (id INT PRIMARY KEY, secret TEXT, body TEXT);
+    INSERT INTO notes VALUES (1, '${dropped}', '${kept}'); ALTER TABLE notes DROP COLUMN secret`);
+  for (const sql of [`BACKUP DATABASE TO 'backups/all'`, `RESTORE TABLE notes FROM 'backups/all' INTO restored`]) {
+    await db.root.ok(sql);
+    await settle(db.server);
+  }
+  await db.root.ok('DROP TABLE notes');
+  rmSync(join(db.server.dir, 'backups'), { recursive: true });
+  await db.pass(8);
+  assert.deepEqual(db.remaining([dropped, kept]), [kept]);
+});
+
+test('partitions without segments cost no check after a restore, and no scan after a large update', async () => {
+  const [users, rows] = [200, 12_000];
+  await using db = await start(
+    `${Array.from({ length: users }, (_, i) => `CREATE USER 'u${i}'`).join(';')};
+    CREATE USER TABLE notes (id INT PRIMARY KEY);
+    EXECUTE AS ALL USERS (INSERT INTO notes SELECT 1 WHERE CURRENT_USER LIKE 'u%');
+    CREATE TABLE large (id INT PRIMARY KEY, n INT); INSERT INTO large SELECT g, 0 FROM generate_series(1, ${rows}) g`,
+    { config: { 'flush.check_interval_seconds': 0 } },
+  );
+  const keysOfNextDay = async (sql: string) => {
+    await db.root.ok(sql);
+    await db.clock.advance({ minutes: 5 }, db.server);
+    return (await workOf(db.server, () => db.clock.advance({ hours: 25 }, db.server))).keys;
+  };
+  const idle = await keysOfNextDay(`BACKUP DATABASE TO 'backups/all'`);
+  const restored = await keysOfNextDay(`RESTORE TABLE notes FROM 'backups/all' INTO restored`);
+  const updated = await keysOfNextDay('UPDATE large SET n = 1 WHERE TRUE');
+  assert.equal(await db.root.value('EXECUTE AS ALL USERS (SELECT count(*)::int FROM restored)'), users);
+  assert.ok(restored < idle + users, `${restored} keys after the restore, and ${idle} before it`);
+  assert.ok(updated < idle + rows / 2, `${updated} keys after the update, and ${idle} before it`);
 });
 
 test('nothing is rewritten while nothing expires, and PURGE_WITHIN shortens the delay', async () => {

@@ -86,7 +86,7 @@ static bool has_lost_column(const struct kl_table *before, const struct kl_table
 static bool changes_due_times(const struct kl_table *before, const struct kl_table *after) {
     const struct kl_retain *retain = &after->options.retain;
     if (before == NULL) {
-        return retain->seconds > 0;
+        return retain->seconds > 0 || kl__has_dropped_columns(after);
     }
     const struct kl_table_options *old = &before->options, *now = &after->options;
     return now->flush_rows != old->flush_rows || now->flush_interval_s != old->flush_interval_s ||
