@@ -1,5 +1,6 @@
 /* Tests that scrubbing removes deleted keys and values from every file of the store, including the write-ahead log. */
 #include "../sleep_hook.h"
+#include "../wait.h"
 #include "kv/compaction/sparse.h"
 #include "kv/internal.h"
 #include "store_test.h"
@@ -382,6 +383,37 @@ static void file_size_follows_total_size(void **state) {
     assert_int_equal(kl_kv__file_bytes(UINT64_MAX), 32 << 20);
 }
 
+/* Returns true if an options file of the store has the line. RocksDB writes one after each change. */
+static bool has_option(const char *line) {
+    bool found = false;
+    DIR *dir = opendir(store_dir);
+    for (const struct dirent *en; !found && (en = readdir(dir)) != nullptr;) {
+        kl_autofree char *path = kl_xprintf("%s/%s", store_dir, en->d_name);
+        kl_auto_buf content = {0};
+        found = strstr(en->d_name, "OPTIONS-") == en->d_name && kl_file_read(path, 1 << 20, &content, NULL) == KL_OK &&
+                content.len > 0 && memmem(content.data, content.len, line, strlen(line)) != nullptr;
+    }
+    closedir(dir);
+    return found;
+}
+
+/* Checks that the monitor doubles the file size of a column family that has outgrown 32 files. */
+static void monitor_raises_file_size(void **state) {
+    static const char doubled[] = "target_file_size_base=8388608\n";
+    static uint64_t value[(1 << 20) / sizeof(uint64_t)];
+    assert_false(has_option(doubled));
+    for (size_t i = 0; i < KL_LEN(value); i++) {
+        value[i] = rnd();
+    }
+    for (uint8_t megabytes = 0; megabytes < 130; megabytes++) {
+        kl_auto_batch *b = kl_batch_new(store);
+        kl_batch_put(b, KL_CF_ROW, kl_slice(&megabytes, 1), kl_slice(value, sizeof(value)));
+        assert_ok(kl_kv_commit(store, &b, 1, false, NULL));
+    }
+    assert_ok(kl_kv__flush_all(store, NULL));
+    WAIT_FOR(has_option(doubled));
+}
+
 static int count_nonempty_memtables(void) {
     int n = 0;
     for (int i = 0; i <= KL_CF_COUNT; i++) {
@@ -416,6 +448,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(whole_store_keeps_clean_files, setup, teardown),
         cmocka_unit_test_setup_teardown(whole_store_with_deleted_values, setup, teardown),
         cmocka_unit_test_setup_teardown(file_size_follows_total_size, setup, teardown),
+        cmocka_unit_test_setup_teardown(monitor_raises_file_size, setup, teardown),
         cmocka_unit_test_setup_teardown(flushes_select_all_families, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_readers, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_files_of_earlier_compactions, setup, teardown),
