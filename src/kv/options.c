@@ -21,6 +21,10 @@
 #define DEFAULT_OPEN_FILES 512
 #define DEFAULT_JOBS 2
 #define BLOOM_BITS_PER_KEY 10
+/* In blocks of rows, this level is a quarter faster than the default, and text grows by under 2%. Keys would grow by
+ * a tenth. */
+#define ROW_ZSTD_LEVEL 1
+#define WINDOW_BITS (-14) /* RocksDB's default, which only zlib uses */
 #define INFO_LOG_LEVEL_FATAL 4
 /* long retention time, so that log files remain until kl_kv_trim_log deletes them */
 #define LOG_SECONDS ((uint64_t)30 * 86400)
@@ -95,6 +99,9 @@ rocksdb_options_t *kl_kv__family_options(enum kl_cf cf, rocksdb_cache_t *cache, 
     rocksdb_options_set_level_compaction_dynamic_level_bytes(o, 1);
     rocksdb_options_set_compression(o, rocksdb_lz4_compression);
     rocksdb_options_set_bottommost_compression(o, f->bottom_compression);
+    if (cf == KL_CF_ROW) {
+        rocksdb_options_set_bottommost_compression_options(o, WINDOW_BITS, ROW_ZSTD_LEVEL, 0, 0, /* enabled */ 1);
+    }
     return o;
 }
 
