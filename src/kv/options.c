@@ -9,6 +9,7 @@
  * The column families share one block cache and one write buffer budget. Memory is allocated on demand.
  *
  * The functions can be called from any thread. */
+#include "kv/compact.h"
 #include "kv/compaction/paced.h"
 #include "kv/compaction/sparse.h"
 #include "kv/file_ids.h"
@@ -111,6 +112,14 @@ rocksdb_options_t *kl_kv__table_options(struct kl_kv *s, enum kl_cf cf) {
     rocksdb_options_set_bottommost_compression(o, rocksdb_lz4_compression);
     kl_kv__env_select(s->env, o);
     return o;
+}
+
+void kl_kv__compress_fast(struct kl_kv *s, enum kl_cf cf, bool is_fast) {
+    const bool uses_zstd = !is_fast && families[cf].bottom_compression == rocksdb_zstd_compression;
+    const char *name = "bottommost_compression", *value = uses_zstd ? "kZSTD" : "kLZ4Compression";
+    char *error = NULL;
+    rocksdb_set_options_cf(s->db, s->cf[cf], 1, &name, &value, &error);
+    rocksdb_free(error);
 }
 
 static void *grow_compaction_pool(void *arg) {

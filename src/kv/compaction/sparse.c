@@ -8,6 +8,9 @@
  *   clean files   A compaction into the last level sets the position of a value to 0 if every snapshot sees it, and
  *                 drops its older versions. A file whose positions are all 0 therefore has no replaced value.
  *
+ * If nearly all data is above the last level, a scrub of some ranges must rewrite it anyway. It then keeps the fast
+ * compression of the upper levels, and leaves the better one to the next compaction, as if it had not run.
+ *
  * All steps are ordinary compactions, and a final check reads their result from the files' metadata. The options affect
  * only the cost, so a failure to set them is ignored. */
 #include "kv/compaction/sparse.h"
@@ -166,6 +169,10 @@ struct kl_kv__sparse kl_kv__sparse_begin(struct kl_kv *s, enum kl_cf cf, bool is
     } else {
         set_sizes(&x, file_bytes, KL_KV__BASE_LEVEL_BYTES, KL_KV__COMPACTION_BYTES);
     }
+    x.compresses_fast = !is_entire && last_bytes * SETTLED_FACTOR < bytes - last_bytes;
+    if (x.compresses_fast) {
+        kl_kv__compress_fast(s, cf, true);
+    }
     if (is_fragmented && !is_entire) {
         kl_kv__compact_once(s, cf, KL_SLICE_NONE, KL_SLICE_NONE);
     }
@@ -173,6 +180,9 @@ struct kl_kv__sparse kl_kv__sparse_begin(struct kl_kv *s, enum kl_cf cf, bool is
 }
 
 void kl_kv__sparse_end(struct kl_kv__sparse *x) {
+    if (x->compresses_fast) {
+        kl_kv__compress_fast(x->store, x->cf, false);
+    }
     if (x->is_tuned) {
         set_usual_sizes(x->store, x->cf, usual_file_bytes(x->store, x->cf));
         x->store->tuned_families--;

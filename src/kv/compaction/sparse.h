@@ -21,8 +21,9 @@ void kl_kv__poll_file_sizes(struct kl_kv *s, uint64_t sizes[static KL_CF_COUNT])
 struct kl_kv__sparse {
     struct kl_kv *store;
     enum kl_cf cf;
-    bool is_tuned;   /* the column family's options differ from the usual ones */
-    bool is_settled; /* the last level is large, and has most of the data */
+    bool is_tuned;        /* the column family's options differ from the usual ones */
+    bool is_settled;      /* the last level is large, and has most of the data */
+    bool compresses_fast; /* see kl_kv__compress_fast */
 };
 /* Adapts the column family's options to its size, until kl_kv__sparse_end. `is_entire` is true if the caller will
  * rewrite all files unless they are settled. Overlapping calls can only make each other slower. */

@@ -383,6 +383,30 @@ static void file_size_follows_total_size(void **state) {
     assert_int_equal(kl_kv__file_bytes(UINT64_MAX), 32 << 20);
 }
 
+/* Checks that a scrub leaves the slow compression of new data to the next compaction. Only that halves hex digits. */
+static void new_data_keeps_fast_compression(void **state) {
+    const size_t n_keys = 1500, raw_bytes = n_keys * LARGE_VALUE_BYTES;
+    kl_auto_batch *b = kl_batch_new(store);
+    for (size_t i = 0; i < n_keys; i++) {
+        char key[16], value[LARGE_VALUE_BYTES];
+        for (size_t k = 0; k < sizeof(value); k++) {
+            value[k] = "0123456789abcdef"[below(16)];
+        }
+        snprintf(key, sizeof(key), "%c%04zu", i % 2 ? 'v' : 'a', i);
+        kl_batch_put(b, KL_CF_ROW, kl_slice_str(key), kl_slice(value, sizeof(value)));
+    }
+    assert_ok(kl_kv_commit(store, &b, 1, true, NULL));
+    put_secret_values();
+    assert_ok(kl_kv__flush_all(store, NULL));
+    remove_secret_values();
+
+    assert_ok(kl_kv_scrub(store, &KL_S("u"), 1, NULL, NULL));
+    assert_int_equal(files_with_secret(), 0);
+    assert_true(kl_kv__property(store, store->cf[KL_CF_ROW], "rocksdb.live-sst-files-size") > raw_bytes * 3 / 4);
+    kl_kv__compact(store, store->cf[KL_CF_ROW], KL_SLICE_NONE, KL_SLICE_NONE, true);
+    assert_true(kl_kv__property(store, store->cf[KL_CF_ROW], "rocksdb.live-sst-files-size") < raw_bytes * 3 / 4);
+}
+
 /* Returns true if an options file of the store has the line. RocksDB writes one after each change. */
 static bool has_option(const char *line) {
     bool found = false;
@@ -448,6 +472,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(whole_store_keeps_clean_files, setup, teardown),
         cmocka_unit_test_setup_teardown(whole_store_with_deleted_values, setup, teardown),
         cmocka_unit_test_setup_teardown(file_size_follows_total_size, setup, teardown),
+        cmocka_unit_test_setup_teardown(new_data_keeps_fast_compression, setup, teardown),
         cmocka_unit_test_setup_teardown(monitor_raises_file_size, setup, teardown),
         cmocka_unit_test_setup_teardown(flushes_select_all_families, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_readers, setup, teardown),
