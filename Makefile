@@ -81,8 +81,9 @@ docs: ## build the documentation site in build/docs
 docs-serve: docs ## build the documentation site, and serve it on port 4173
 	@exec docs/node_modules/.bin/vitepress preview docs
 
-bench: ## run a benchmark with its baselines; NAME=live selects one (see bench/README.md), and ARGS passes options
-	@scripts/bench.sh '$(NAME)' $(ARGS)
+bench: ## run the benchmark NAME with the options ARGS (see bench/README.md); AGAINST=commit compares two builds
+	@scripts/bench.sh $(if $(AGAINST),'--against=$(AGAINST)') $(if $(ROUNDS),'--rounds=$(ROUNDS)') \
+	    $(if $(CHECK),'--check=$(CHECK)') '$(NAME)' $(ARGS)
 
 bench-page: ## measure and update the benchmarks page, resuming an incomplete run; ONLY=chat repeats a part
 	@scripts/bench.sh page $(ONLY)

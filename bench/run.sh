@@ -107,7 +107,8 @@ source "$here/suite/cold_parts.sh"
 
 bench_cluster() {
     local name line
-    TMPDIR=$work "$root/node_modules/.bin/tsx" "$here/features/cluster.ts" "$seconds" "$rounds" "$kills" "$cuts" |
+    TMPDIR=$work KALAMDB_BUILD=$build KL_BENCH_METRICS='' \
+        "$root/node_modules/.bin/tsx" "$here/features/cluster.ts" "$seconds" "$rounds" "$kills" "$cuts" |
         while read -r name line; do
             run "$name" echo "$line"
         done
@@ -363,6 +364,8 @@ for part in "${live_names[@]}" "${cold_names[@]}" "${cluster_names[@]}"; do
         "bench_${part//-/_}"
     fi
 done
+
+[ -z "${KL_BENCH_METRICS:-}" ] || "$root/node_modules/.bin/tsx" "$here/suite/record.ts" <"$samples"
 
 missed=0
 awk -v facts="$facts" -v levels="$levels" -v json="$root/build/bench/$results" -v rounds="$rounds" -v cores="$cores" \

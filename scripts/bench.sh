@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# bench.sh [NAME [ARGUMENT...]]: installs what a benchmark needs, builds it and runs it. See bench/README.md.
+# bench.sh [--against=BUILD [--rounds=N] [--check=PATTERN]] [NAME [ARGUMENT...]]: installs what a benchmark needs,
+# builds it and runs it, alone or in turn with another build. See bench/README.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 case ${KALAMDB_BUILD:-build/release} in
@@ -8,6 +9,11 @@ build/optimized | "$PWD/build/optimized") preset=optimized ;;
 *) echo "KALAMDB_BUILD must be build/release or build/optimized for a benchmark" >&2 && exit 2 ;;
 esac
 export KALAMDB_BUILD=$PWD/build/$preset PATH=$PWD/build/deps/bin:$PWD/node_modules/.bin:$PATH
+comparison=()
+while [[ ${1:-} == --* ]]; do
+    comparison+=("$1")
+    shift
+done
 name=${1:-sql}
 arguments=("${@:2}")
 
@@ -33,36 +39,43 @@ install_peers() {
     CGO_ENABLED=0 go build -C build/deps/clients/pocketbase -o server "$PWD/bench/peers/pocketbase.go"
 }
 
+# Runs a benchmark's command, or compares two builds with it.
+measure() {
+    [ ${#comparison[@]} -eq 0 ] || set -- tsx bench/against/main.ts "${comparison[@]}" -- "$@"
+    "$@"
+}
+
 case "$name" in
-sql) prepare && bench/run.sh "${arguments[@]}" ;;
+sql) prepare && measure bench/run.sh "${arguments[@]}" ;;
 page)
+    [ ${#comparison[@]} -eq 0 ] || { echo "the benchmarks page cannot be compared with another build" >&2 && exit 2; }
     prepare
     [[ " ${arguments[*]:-peers} " != *" peers "* ]] || install_peers
     [[ " ${arguments[*]:-interfaces} " != *" interfaces "* ]] || prepare_interfaces
     [[ " ${arguments[*]:-assistant} " != *" assistant "* ]] || scripts/setup-clients.sh gateway
     tsx bench/results/publish.ts "${arguments[@]}" && tsx scripts/generate.ts
     ;;
-live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
+live | cold) prepare && measure bench/run.sh "--$name" "${arguments[@]}" ;;
 cluster)
     prepare
-    if [[ ${arguments[0]:-} =~ ^(forwarding|lease)$ ]]; then
-        tsx bench/features/cluster.ts "${arguments[0]}"
+    if [[ ${arguments[0]:-} =~ ^(forwarding|lease|throughput)$ ]]; then
+        measure tsx bench/features/cluster.ts "${arguments[0]}"
     else
-        bench/run.sh cluster "${arguments[@]}"
+        measure bench/run.sh cluster "${arguments[@]}"
     fi
     ;;
 all_users | applications | backup | chat | checkpoints | cold_neighbors | commits | connections | encryption | \
     everyday | groups | growth | history | joins | langgraph | locks | memory | million | overheads | pgwire | \
     policies | python | queue | routines | statements | team_chat | topics | tpch | triggers | writes)
-    prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
+    prepare && measure tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
-assistant) prepare gateway && tsx bench/features/assistant.ts "${arguments[@]}" ;;
-connectors) prepare kafka && tsx bench/features/connectors.ts "${arguments[@]}" ;;
-interfaces) prepare && prepare_interfaces && tsx bench/features/interfaces.ts "${arguments[@]}" ;;
-peers) prepare && install_peers && tsx bench/features/peers.ts "${arguments[@]}" ;;
-streams) prepare durable-streams && tsx bench/features/streams.ts "${arguments[@]}" ;;
-search) prepare && for part in search search_filtered search_text; do tsx "bench/features/$part.ts"; done ;;
-queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
+assistant) prepare gateway && measure tsx bench/features/assistant.ts "${arguments[@]}" ;;
+connectors) prepare kafka && measure tsx bench/features/connectors.ts "${arguments[@]}" ;;
+interfaces) prepare && prepare_interfaces && measure tsx bench/features/interfaces.ts "${arguments[@]}" ;;
+peers) prepare && install_peers && measure tsx bench/features/peers.ts "${arguments[@]}" ;;
+streams) prepare durable-streams && measure tsx bench/features/streams.ts "${arguments[@]}" ;;
+search) prepare && measure sh -ec "$(printf 'tsx bench/features/%s.ts\n' search search_filtered search_text)" ;;
+queries) prepare prisma && measure tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, assistant, backup," \
         "chat, checkpoints, cluster, cold_neighbors, commits, connections, connectors, encryption, everyday," \

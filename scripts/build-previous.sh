@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # build-previous.sh [RELEASE...]: builds earlier releases from the git history, unless that is done, and prints their
-# directories. Each has that version's sources, and its programs in build/release. A release is `previous` or
-# `baseline`, and the default is both. They are kept in KALAMDB_PREVIOUS, or else in build/previous.
+# directories. Each has that version's sources, and its programs in build/release. A release is `previous`,
+# `baseline` or any commit. The default is the first two. They are kept in KALAMDB_PREVIOUS, or else in build/previous.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 declare -A commits=(
@@ -11,7 +11,7 @@ declare -A commits=(
 [ $# -gt 0 ] || set -- previous baseline
 
 for release in "$@"; do
-    commit=${commits[$release]}
+    commit=${commits[$release]:-$(git rev-parse --verify --short=9 --end-of-options "$release^{commit}")}
     dir=${KALAMDB_PREVIOUS:-$PWD/build/previous}/$commit
     if [ ! -e "$dir/built" ]; then
         if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then

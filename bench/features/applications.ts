@@ -18,6 +18,7 @@ import { sleep } from '../../tests/it/lib/random.js';
 import { startKalamDB, startPostgres, WORKLOADS } from '../lib/applications.js';
 import { measureArchive } from '../lib/archive_reads.js';
 import { median } from '../lib/compare.js';
+import { isComparison, recordCost, recordRate } from '../lib/metrics.js';
 
 const CLIENTS = 32;
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 3);
@@ -30,12 +31,13 @@ const data: ApplicationResults = { date, cores: availableParallelism(), rounds, 
 for (const name of names) {
   if (name === 'archive') {
     data.archive = await measureArchive(rounds, seconds);
+    for (const { title, kalamdb } of data.archive) recordCost(title, kalamdb);
     continue;
   }
   const workload = WORKLOADS[name];
   assert.ok(workload, `unknown workload "${name}": the names are ${NAMES.join(', ')}`);
   console.error(`measuring ${name}`);
-  const targets = await Promise.all([startKalamDB(workload), startPostgres(workload)]);
+  const targets = await Promise.all([startKalamDB(workload), ...(isComparison ? [] : [startPostgres(workload)])]);
   for (const target of targets) await workload.run(target, { clients: CLIENTS, seconds }); // warms up the caches
 
   for (const clients of workload.clients ?? [CLIENTS, 1]) {
@@ -49,6 +51,10 @@ for (const name of names) {
         await sleep(200); // PostgreSQL's backends exit, and their time passes to the postmaster
         measured[i]!.push({ per_second: rate, cpu_us: ((target.server.cpuMs() - before) * 1000) / (rate * elapsed) });
       }
+    }
+    for (const { per_second, cpu_us } of measured[0]) {
+      recordRate(`${name}, ${clients} client(s): per second`, per_second);
+      recordCost(`${name}, ${clients} client(s): CPU time, µs`, cpu_us);
     }
     const [kalamdb, postgresql] = measured.map((all) => ({
       per_second: Math.round(median(all.map((m) => m.per_second))),
@@ -67,7 +73,9 @@ for (const name of names) {
   }
 }
 
-mkdirSync(dirname(APPLICATIONS_OUTPUT), { recursive: true });
-writeFileSync(APPLICATIONS_OUTPUT, `${JSON.stringify(data, null, 2)}\n`);
-console.log(applicationsTable(data));
-if (data.archive) console.log(`\n${archiveTable(data.archive)}`);
+if (!isComparison) {
+  mkdirSync(dirname(APPLICATIONS_OUTPUT), { recursive: true });
+  writeFileSync(APPLICATIONS_OUTPUT, `${JSON.stringify(data, null, 2)}\n`);
+  console.log(applicationsTable(data));
+  if (data.archive) console.log(`\n${archiveTable(data.archive)}`);
+}

@@ -1,6 +1,6 @@
 // Measures the p99 latency of INSERT under full load, with and without a running backup.
 //
-//   make bench NAME=backup [ARGS=path/to/another/kalamdb-server]
+//   make bench NAME=backup
 //
 // 64 clients insert without pausing. KL_BENCH_SECONDS (5) is the duration of each run.
 import assert from 'node:assert/strict';
@@ -15,7 +15,7 @@ import { compare } from '../lib/compare.js';
 const USERS = 16;
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
 
-const server = await Server.start({ binary: process.argv[2] ?? releaseBinary });
+const server = await Server.start({ binary: releaseBinary });
 const root = server.root();
 const tokens = join(server.dir, 'tokens');
 await root.ok('CREATE USER TABLE t (id BIGINT PRIMARY KEY, body TEXT)');

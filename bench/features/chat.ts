@@ -16,6 +16,7 @@ import { Server } from '../../tests/it/lib/server.js';
 import { startWorker } from '../../sdk/test/lib/guide_worker.js';
 import { Socket } from '../../tests/it/lib/ws.js';
 import { measureQueries, measureSideEffects, measureSustained } from '../lib/chat_queries.js';
+import { recordCost } from '../lib/metrics.js';
 
 const ROOMS = 8;
 const MEMBERS = 8;
@@ -73,7 +74,9 @@ async function run(title: string, nodes: Server[]): Promise<void> {
       }),
     );
     await eventually(() => assert.equal(delivered, count * receivers));
-    const us = used().map((after, i) => ((after - before[i]) / count).toFixed(0).padStart(5));
+    const costs = used().map((after, i) => (after - before[i]) / count);
+    for (const i of nodes.keys()) recordCost(`${title}, ${label}: CPU time of node ${i + 1}, µs`, costs[2 * i]);
+    const us = costs.map((cost) => cost.toFixed(0).padStart(5));
     console.log(`  ${label.padEnd(32)}${nodes.map((_, i) => `${us[2 * i]} (${us[2 * i + 1].trim()})`).join('  ')}`);
   }
 

@@ -1,12 +1,13 @@
 // Compares a three-node cluster with a standalone server in the same run. All servers share this machine's cores and
 // disk, and the cluster performs each write three times. Prints "MEASUREMENT name=value ..." lines for run.sh.
 //
-//   make bench NAME=cluster [ARGS=forwarding|lease]
+//   make bench NAME=cluster [ARGS=forwarding|lease|throughput]
 //   cluster.ts SECONDS ROUNDS KILLS CUTS
 //
 // KILLS is the number of leader kills, and CUTS the number of network partitions. A count of 0 skips that part. The
 // argument `forwarding` measures only the CPU time of forwarded writes, in KL_BENCH_ROUNDS (3) rounds.
 // The argument `lease` measures only what read barriers cost, against a single server and cluster.lease_reads.
+// The argument `throughput` measures only the leader's INSERT and SELECT with 64 clients.
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -16,11 +17,14 @@ import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
 import { Links } from '../../tests/it/lib/links.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server, build, makeTempDir, releaseBinary as binary } from '../../tests/it/lib/server.js';
+import { recordPairs } from '../lib/metrics.js';
 import { pgbench } from '../lib/pgbench.js';
 
 const onlyForwarding = process.argv[2] === 'forwarding';
 const onlyLease = process.argv[2] === 'lease';
-const counts = onlyForwarding || onlyLease ? [1, process.env.KL_BENCH_ROUNDS ?? 3, 0, 0] : process.argv.slice(2);
+const onlyThroughput = process.argv[2] === 'throughput';
+const isOnePart = onlyForwarding || onlyLease || onlyThroughput;
+const counts = isOnePart ? [1, process.env.KL_BENCH_ROUNDS ?? 3, 0, 0] : process.argv.slice(2);
 const [seconds, rounds, kills, cuts] = counts.map(Number) as [number, number, number, number];
 const CLIENTS = 20; // clients of the server that is cut off from the network, each with one live query
 const INSERTS = 500; // for each of 64 clients, in one measurement of CPU time
@@ -29,6 +33,11 @@ const table = "CREATE TABLE default.w (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'
 const dir = makeTempDir();
 const run = async (program: string, ...args: string[]) =>
   (await promisify(execFile)(join(build, 'bench', program), args)).stdout.trim();
+
+function print(measurement: string, pairs: string): void {
+  console.log(`${measurement} ${pairs}`);
+  recordPairs(measurement, pairs);
+}
 
 /** Generates load for one server, using its own users and rows. */
 class Target {
@@ -120,8 +129,9 @@ async function compareForwarding(nodes: Server[], leader: Target, follower: Targ
       }
     }
     const [direct, forwarded] = cpuUs.map(median) as [number, number];
-    console.log(
-      `cluster-forwarding.${name} leader_cpu_us=${direct.toFixed(1)} follower_cpu_us=${forwarded.toFixed(1)} ` +
+    print(
+      `cluster-forwarding.${name}`,
+      `leader_cpu_us=${direct.toFixed(1)} follower_cpu_us=${forwarded.toFixed(1)} ` +
         `ratio=${(forwarded / direct).toFixed(2)}`,
     );
   }
@@ -140,7 +150,7 @@ async function compare(nodes: Server[]): Promise<void> {
   const one = await Target.create('alone', alone);
   await follower.load('select', 64);
   const show = async (name: string, target: Target, mode: 'insert' | 'select', clients: number) =>
-    console.log(`cluster-${mode}${clients}.${name} ${await target.load(mode, clients)}`);
+    print(`cluster-${mode}${clients}.${name}`, await target.load(mode, clients));
   for (let round = 0; round < rounds; round++) {
     for (const clients of [64, 1]) {
       await show('alone', one, 'insert', clients);
@@ -191,7 +201,7 @@ async function killLeaders(nodes: Server[]): Promise<void> {
     await killed;
     await leader.start();
   }
-  console.log(`cluster-failover ${quantiles(took)}`);
+  print('cluster-failover', quantiles(took));
 }
 
 async function cutOff(): Promise<void> {
@@ -238,7 +248,7 @@ async function cutOff(): Promise<void> {
     links.heal();
     await Promise.all(clients.map((client) => client.disconnect()));
   }
-  console.log(`cluster-cut-off ${quantiles(took)}`);
+  print('cluster-cut-off', quantiles(took));
   await Promise.all(nodes.map((n) => n.stop()));
 }
 
@@ -259,7 +269,7 @@ async function compareLease(): Promise<void> {
           const before = cpuMs();
           const line = await target.load(mode, clients, requests);
           const cpuUs = ((cpuMs() - before) * 1000) / (clients * requests);
-          console.log(`cluster-${mode}${clients}.${name} ${line} cpu_us=${cpuUs.toFixed(1)}`);
+          print(`cluster-${mode}${clients}.${name}`, `${line} cpu_us=${cpuUs.toFixed(1)}`);
         }
       }
       await Promise.all(nodes.map((n) => n.stop()));
@@ -267,8 +277,19 @@ async function compareLease(): Promise<void> {
   }
 }
 
+async function measureThroughput(): Promise<void> {
+  const nodes = await startCluster({ binary });
+  const leader = await Target.create('leader', await findLeader(nodes));
+  for (const mode of ['select', 'insert'] as const) {
+    for (let round = 0; round < rounds; round++) print(`cluster-${mode}64.leader`, await leader.load(mode, 64));
+  }
+  await Promise.all(nodes.map((n) => n.stop()));
+}
+
 if (onlyLease) {
   await compareLease();
+} else if (onlyThroughput) {
+  await measureThroughput();
 } else if (rounds + kills > 0) {
   const nodes = await startCluster({ binary });
   await (await findLeader(nodes)).root().ok(table);

@@ -1,21 +1,22 @@
 // Measures one user's latency while another one's short statements miss all caches.
 //
-//     make bench NAME=cold_neighbors [ARGS='OTHER_SERVER...']
+//     make bench NAME=cold_neighbors
 //
-// The rounds alternate between this build and the other servers. TMPDIR must be on a disk.
+// TMPDIR must be on a disk.
 import { execFileSync } from 'node:child_process';
 import { Random, sleep } from '../../tests/it/lib/random.js';
 import { releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
+import { recordCost } from '../lib/metrics.js';
 
 const ROWS = 200_000;
 const TAGS = 2000;
 const ROUNDS = 5;
 const ROUND_MS = 4000;
 
-async function prepare(binary: string): Promise<Server> {
+async function prepare(): Promise<Server> {
   const server = await Server.start({
-    binary,
+    binary: releaseBinary,
     config: {
       'server.workers': 1,
       'execution.writers': 1,
@@ -82,15 +83,13 @@ async function runRound(server: Server, random: Random): Promise<number[]> {
   return latencies;
 }
 
-const runs = [];
-for (const binary of [releaseBinary, ...process.argv.slice(2)]) {
-  runs.push({ server: await prepare(binary), random: new Random(1), latencies: [] as number[] });
-}
-for (let round = 0; round < ROUNDS; round++) {
-  for (const { server, random, latencies } of runs) latencies.push(...(await runRound(server, random)));
-}
-for (const { server, latencies } of runs) {
-  const [p50, p99] = [0.5, 0.99].map((p) => latencies.toSorted((a, b) => a - b)[Math.floor(latencies.length * p)]);
-  console.log(`${server.binary}: p50 ${p50.toFixed(2)} ms, p99 ${p99.toFixed(2)} ms, ${latencies.length} statements`);
-  await server.stop();
-}
+const server = await prepare();
+const random = new Random(1);
+const latencies: number[] = [];
+for (let round = 0; round < ROUNDS; round++) latencies.push(...(await runRound(server, random)));
+latencies.sort((a, b) => a - b);
+const [p50, p99] = [50, 99].map((p) =>
+  recordCost(`p${p} latency, ms`, latencies[Math.floor((latencies.length * p) / 100)]),
+);
+console.log(`p50 ${p50.toFixed(2)} ms, p99 ${p99.toFixed(2)} ms, ${latencies.length} statements`);
+await server.stop();

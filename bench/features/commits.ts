@@ -14,6 +14,7 @@ import { asRoot } from '../../tests/it/lib/disks.js';
 import { makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
 import { median } from '../lib/compare.js';
+import { recordRate } from '../lib/metrics.js';
 import { pgbench, startPeer } from '../lib/pgbench.js';
 
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 5);
@@ -71,6 +72,7 @@ const data: CommitResults = {
     { title: 'ext4 without a journal, on a loop device', ...(await measureOnLoopDevice('^has_journal')) },
   ],
 };
+for (const { title, kalamdb } of data.results) recordRate(`${title}: INSERTs per second`, kalamdb);
 mkdirSync(dirname(COMMITS_OUTPUT), { recursive: true });
 writeFileSync(COMMITS_OUTPUT, `${JSON.stringify(data, null, 2)}\n`);
 console.log(commitsTable(data));

@@ -11,6 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { findLeader, makeLeader, startCluster, untilHealthy } from '../../tests/it/lib/cluster.js';
 import { build, releaseBinary } from '../../tests/it/lib/server.js';
+import { recordCost } from '../lib/metrics.js';
 
 const { values } = parseArgs({
   options: { connections: { type: 'string', default: '100000' }, 'per-process': { type: 'string', default: '17000' } },
@@ -21,8 +22,10 @@ const processes = Math.ceil(connections / perProcess);
 const IDLE_SECONDS = 10;
 
 const progress = (text: string) => console.error(`${process.uptime().toFixed(0).padStart(4)} s  ${text}`);
-const print = (label: string, value: number, unit = '') =>
+function print(label: string, value: number, unit = ''): void {
   console.log(`${label.padEnd(72)} ${value.toLocaleString('en-US', { maximumSignificantDigits: 3 })} ${unit}`);
+  if (unit) recordCost(`${label}, ${unit}`, value);
+}
 const sum = (numbers: number[]) => numbers.reduce((a, b) => a + b, 0);
 
 // The remaining servers must be able to hold all connections after the kill.
@@ -108,7 +111,7 @@ print('CPU time to connect and subscribe', opened.cpuUs / connections, 'µs');
 print('CPU usage of an idle server', idle.cpuUs / size / idle.seconds / 1e4, '% of a core');
 print('CPU time per message on the leader', sent.leaderUs / connections, 'µs');
 print('CPU time per message on each follower', (sent.cpuUs - sent.leaderUs) / (size - 1) / connections, 'µs');
-print(`Time until ${moved} clients have reconnected and caught up`, resumed.seconds, 's');
+print(`Time until the clients of 1 of ${size} servers have reconnected and caught up`, resumed.seconds, 's');
 print('CPU time of all servers per reconnection, including one new message', resumed.cpuUs / moved, 'µs');
 print('Writes that were retried', end.retries);
 print('Load average at the end', loadavg()[0]);

@@ -15,6 +15,7 @@ import { Broker } from '../../tests/clients/kafka.js';
 import { listen } from '../../tests/it/lib/ports.js';
 import { Server, build, cleanEnv, cliBinary, releaseBinary } from '../../tests/it/lib/server.js';
 import { compare } from '../lib/compare.js';
+import { recordCost } from '../lib/metrics.js';
 
 const run = promisify(execFile);
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 1);
@@ -129,6 +130,7 @@ const parts: Record<string, () => Promise<void>> = {
       await sleep(5);
     }
     const median = delays.sort((a, b) => a - b)[delays.length / 2]! / 1000;
+    recordCost('From sending an INSERT to its webhook: p50, ms', median);
     console.log(`From sending an INSERT to its webhook: p50 ${median.toFixed(2)} ms (target: 5 ms from the commit)`);
   },
 

@@ -1,8 +1,6 @@
 // Measures the server's CPU time for INSERT and for SELECT by key, with and without a master key.
 //
-//   make bench NAME=encryption [ARGS=path/to/another/kalamdb-server]
-//
-// With the path of another server, it also measures that one without a key.
+//   make bench NAME=encryption
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -15,8 +13,8 @@ const USERS = 16;
 const SECONDS = 1;
 
 /** Starts a server on which each user has 10,000 rows in table files. */
-async function start(binary: string, config: Config = {}): Promise<Server> {
-  const server = await Server.start({ binary, config }),
+async function start(config: Config = {}): Promise<Server> {
+  const server = await Server.start({ binary: releaseBinary, config }),
     tokens = [];
   await server.root().ok('CREATE USER TABLE t (id BIGINT PRIMARY KEY, body TEXT)');
   for (let i = 0; i < USERS; i++) {
@@ -47,9 +45,8 @@ async function load(server: Server, sql: string): Promise<number> {
 }
 
 const servers = Object.entries({
-  'without a key': await start(releaseBinary),
-  'with a key (target: 1.10)': await start(releaseBinary, { 'encryption.master_key': masterKey('a') }),
-  ...(process.argv[2] && { 'the other server': await start(process.argv[2]) }),
+  'without a key': await start(),
+  'with a key (target: 1.10)': await start({ 'encryption.master_key': masterKey('a') }),
 });
 for (const sql of ['SELECT * FROM t WHERE id = {r:4:0:9999}', `INSERT INTO t VALUES ({n:12}, '${'x'.repeat(100)}')`]) {
   await compare(

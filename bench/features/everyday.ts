@@ -10,6 +10,7 @@ import { flush } from '../../tests/it/lib/cold.js';
 import { Agent } from '../../tests/it/lib/mcp.js';
 import { releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
+import { recordCost } from '../lib/metrics.js';
 import { startPeer } from '../lib/pgbench.js';
 
 const SIZES = [20_000, 200_000];
@@ -102,17 +103,22 @@ for (const size of SIZES) {
     assert.ok(statement, `unknown statement "${name}": the names are ${Object.keys(STATEMENTS).join(', ')}`);
     let run = 0;
     const next = (): string => statement(run++);
-    const own = (send: (sql: string) => Promise<unknown>) =>
-      measure(
+    const own = async (protocol: string, send: (sql: string) => Promise<unknown>) => {
+      const ms = await measure(
         () => server.cpuMs(),
         () => send(next()),
       );
+      return recordCost(`${name}, ${size} messages, ${protocol}: CPU time, ms`, ms);
+    };
     const baseline = await measure(
       () => peer.cpuMs(),
       () => theirs!.rows(next()),
     );
-    const times = [await own((sql) => ours!.rows(sql)), await own((sql) => http.ok(sql))];
-    const mcp = statement(0).startsWith('SELECT') ? (await own((sql) => agent.rows(sql))).toFixed(2) : '';
+    const times = [
+      await own('PostgreSQL protocol', (sql) => ours!.rows(sql)),
+      await own('HTTP', (sql) => http.ok(sql)),
+    ];
+    const mcp = statement(0).startsWith('SELECT') ? (await own('MCP', (sql) => agent.rows(sql))).toFixed(2) : '';
     line(name, ...[baseline, ...times].map((ms) => ms.toFixed(2)), mcp, (times[0]! / baseline).toFixed(2));
   }
   ours!.close();

@@ -13,6 +13,7 @@ import { addGroup, startGroups, stopGroups, through, untilActive } from '../../t
 import { postText } from '../../tests/it/lib/http.js';
 import { scrape } from '../../tests/it/lib/metrics.js';
 import { releaseBinary, type Server } from '../../tests/it/lib/server.js';
+import { recordCost } from '../lib/metrics.js';
 
 const option = (value: number) => ({ type: 'string', default: `${value}` }) as const;
 const { values } = parseArgs({
@@ -160,6 +161,13 @@ const idle = {
 progress('measuring moves');
 const moves = await measureMoves(nodes, members);
 await stopGroups(cluster);
+
+for (const { groups, cpu_us, store_mb } of stages) {
+  recordCost(`${groups} group(s): CPU time per request, µs`, cpu_us);
+  recordCost(`${groups} group(s): largest store, MB`, store_mb);
+}
+recordCost('longest write during a move, ms', moves.longest_ms);
+recordCost('p99 latency of other users during moves, ms', moves.p99_during_ms);
 
 const date = new Date().toISOString().slice(0, 10);
 const results: GroupResults = { date, cores: availableParallelism(), users, rows, rate, stages, idle, moves };

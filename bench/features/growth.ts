@@ -12,6 +12,7 @@ import { workSoFar } from '../../tests/it/lib/population.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { load, userId } from '../lib/growth_data.js';
+import { isComparison, recordCost } from '../lib/metrics.js';
 
 const { values: options, positionals } = parseArgs({
   allowPositionals: true,
@@ -21,6 +22,11 @@ const { values: options, positionals } = parseArgs({
     server: { type: 'string', default: releaseBinary },
   },
 });
+// An older server cannot open the databases of a newer one, so each build needs its own.
+assert.ok(
+  !isComparison || !process.argv.some((arg) => /^--(dir|server)/.test(arg)),
+  'AGAINST excludes --dir and --server',
+);
 const sizes = options.users.split(',').map(Number);
 const selected = new RegExp(positionals[0] ?? '', 'i');
 
@@ -197,6 +203,7 @@ async function measure(jobs: Job[], users: number): Promise<number[]> {
     const [pid, startMs] = [server.pid, server.cpuMs()];
     await perform(job.run);
     seconds.push((server.cpuMs() - (server.pid === pid ? startMs : 0)) / 1000);
+    recordCost(`${users} users: ${job.name}: CPU time, s`, Math.max(seconds.at(-1)!, NOISE_SECONDS));
     console.error(`${users} users: ${job.name}: ${seconds.at(-1)} s`);
   }
   return seconds;

@@ -18,6 +18,7 @@ import { pgBin } from '../../tests/it/lib/pg.js';
 import { build, cliBinary, makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
 import { median } from '../lib/compare.js';
+import { recordCost } from '../lib/metrics.js';
 import { startPeer } from '../lib/pgbench.js';
 
 /** The CPU times of all rounds in microseconds, for KalamDB and for the peer. */
@@ -48,6 +49,7 @@ for (const to of [server, peer.socket]) {
 const data: InterfaceResults = { rounds: ROUNDS, results: [] };
 
 function report(title: string, peerName: string, [ours, theirs]: Times): void {
+  recordCost(`${title}: CPU time, µs`, median(ours));
   data.results.push({ title, kalamdb: Math.round(median(ours)), peerName, peer: Math.round(median(theirs)) });
 }
 

@@ -10,6 +10,7 @@ import type { Config } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
 import { startKalamDB, startPostgres, type Target } from '../lib/applications.js';
 import { median } from '../lib/compare.js';
+import { recordCost } from '../lib/metrics.js';
 
 const RUNS = 20;
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 3);
@@ -92,6 +93,7 @@ for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys
       }
     }
     const [ours, theirs] = costs.map(median) as [number, number];
+    recordCost(`${name}, ${title}: CPU time, µs`, ours);
     console.log(
       `${name}, ${title}: ${ours.toFixed(0)} us, PostgreSQL ${theirs.toFixed(0)}: ${(ours / theirs).toFixed(2)} times`,
     );

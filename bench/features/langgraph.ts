@@ -13,6 +13,7 @@ import { python, spawnPython } from '../../sdk/test/lib/python.js';
 import { Server, releaseBinary } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
 import { median } from '../lib/compare.js';
+import { recordCost } from '../lib/metrics.js';
 import { startPeer } from '../lib/pgbench.js';
 
 type Channel = 'plain' | 'delta';
@@ -119,6 +120,8 @@ for (const turns of lengths) {
   const medians = results.map((runs) => Object.values(columns).map((column) => median(runs.map(column))));
   printRow(`\n${turns} turns`.padEnd(33), Object.keys(columns));
   for (const [i, [name]] of variants.entries()) {
+    for (const [k, column] of Object.keys(columns).entries())
+      recordCost(`${turns} turns, ${name}: ${column}`, medians[i][k]);
     printRow(
       name,
       medians[i]!.map((value) => value.toFixed(2)),

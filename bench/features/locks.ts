@@ -9,6 +9,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
+import { recordRate } from '../lib/metrics.js';
 import { pgbench, pgbenchTables, startPeer } from '../lib/pgbench.js';
 
 const load = { clients: 16, seconds: Number(process.env.KL_BENCH_SECONDS ?? 20) };
@@ -46,7 +47,7 @@ for (const [label, script] of [
   ['TPC-B', '--builtin=tpcb-like'],
 ]) {
   const before = await countFlushes();
-  const ours = await pgbench(server.port, script!, load);
+  const ours = recordRate(`${label}: per second`, await pgbench(server.port, script!, load));
   const flushes = (await countFlushes()) - before;
   const theirs = await pgbench(port, script!, load);
   console.log(

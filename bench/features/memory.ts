@@ -1,11 +1,12 @@
 // Measures whether the server's memory levels off under a sustained chat workload.
 //
-//   make bench NAME=memory [ARGS='SECONDS [path/to/another/kalamdb-server]']
+//   make bench NAME=memory [ARGS=SECONDS]
 //
 // KL_BENCH_ROWS (0) is the number of rows that are loaded first, to reach a large table sooner.
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Client } from '../../tests/it/lib/http.js';
 import { Server, releaseBinary } from '../../tests/it/lib/server.js';
+import { recordCost, recordRate } from '../lib/metrics.js';
 
 const seconds = Number(process.argv[2] ?? 300);
 const USERS = 40;
@@ -16,7 +17,7 @@ const MB = 1_000_000;
 
 // The caches and write buffers total 200 MB.
 const server = await Server.start({
-  binary: process.argv[3] ?? releaseBinary,
+  binary: releaseBinary,
   config: {
     'storage.write_buffer_bytes': 32 * MB,
     'storage.rocksdb.block_cache_size': 32 * MB,
@@ -87,5 +88,7 @@ await server.stop();
 
 const peak = Math.max(...samples),
   growth = peak / Math.max(...samples.slice(0, SAMPLES / 2)) - 1;
+recordCost('peak memory, MB', peak);
+recordRate('requests per second', requests / seconds);
 console.log(`peak: ${Math.round(peak)} MB (target: 400)`);
 console.log(`growth of the peak in the second half: ${(growth * 100).toFixed(1)}% (target: 10)`);

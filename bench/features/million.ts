@@ -12,6 +12,7 @@ import { Postgres } from '../../tests/it/lib/pg.js';
 import { Server, releaseBinary } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
 import { logIn, stopAll } from '../../ui/test/lib/ui.js';
+import { isComparison, recordCost } from '../lib/metrics.js';
 
 const { values: options, positionals } = parseArgs({
   allowPositionals: true,
@@ -23,6 +24,7 @@ const SAMPLE = 1000; // the number of users who send the measured requests
 const IDLE_SECONDS = 20;
 const COLUMNS = 'room INT, body TEXT, sent_at TIMESTAMP DEFAULT now()';
 
+assert.ok(!isComparison || !options.dir, 'AGAINST excludes --dir, because each build needs its own database');
 if (options.dir) mkdirSync(options.dir, { recursive: true });
 const server = await Server.start({
   binary: releaseBinary,
@@ -41,8 +43,10 @@ const root = server.root();
 // ---- measuring ----
 
 const below = (n: number) => Math.floor(Math.random() * n);
-const print = (label: string, value: number, unit: string) =>
+function print(label: string, value: number, unit: string): void {
   console.log(`${label.padEnd(64)} ${value.toLocaleString('en-US', { maximumSignificantDigits: 3 })} ${unit}`);
+  if (label !== 'users') recordCost(`${state.count} users: ${label.trim()}${unit && `, ${unit}`}`, value);
+}
 const processValue = (file: string, name: string) =>
   Number(new RegExp(`${name}:\\s*(\\d+)`).exec(readFileSync(`/proc/${server.pid}/${file}`, 'utf8'))![1]);
 

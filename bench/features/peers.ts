@@ -12,6 +12,7 @@ import {
   peerTables,
   VARIANTS,
 } from '../../scripts/docs/benchmark_peers.js';
+import { recordCost, recordRate } from '../lib/metrics.js';
 import { INSTALLED, measureIsolated } from '../peers/processes.js';
 import { ROOM_SIZE } from '../peers/workload.js';
 
@@ -43,6 +44,13 @@ const results: PeerResults = {
   seconds: Number(values.seconds),
   runs: sizes.flatMap((users) => variants.map((variant) => measure(variant, users))),
 };
+for (const { variant, users, open_ms, memory_mb, single, busy } of results.runs) {
+  const name = `${variant}, ${users} users`;
+  recordCost(`${name}: opening a room, ms`, open_ms);
+  recordCost(`${name}: memory, MB`, memory_mb);
+  recordCost(`${name}: CPU time of a single message, ms`, single.cpu_ms);
+  recordRate(`${name}: messages per second`, busy.rate);
+}
 mkdirSync(dirname(PEERS_OUTPUT), { recursive: true });
 writeFileSync(PEERS_OUTPUT, JSON.stringify(results));
 console.log(`\n${peerTables(results).join('\n\n')}`);

@@ -11,6 +11,7 @@ import { loadavg } from 'node:os';
 import { flush } from '../../tests/it/lib/cold.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
+import { recordRate } from '../lib/metrics.js';
 import { pgbench, pgbenchTables, startPeer } from '../lib/pgbench.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
@@ -44,6 +45,7 @@ async function compare(state: string): Promise<void> {
       }
     }
     const [a, b] = rates.map((all) => median(all.slice(1))) as [number, number];
+    recordRate(`${state}, pgbench ${script}: per second`, a);
     console.log(
       `  pgbench ${script}, ${label}: ${a.toFixed(0)} per second, PostgreSQL ${b.toFixed(0)}: ` +
         `${(a / b).toFixed(2)} times (target: at least 1.0)`,

@@ -13,14 +13,14 @@ import { promisify } from 'node:util';
 import { Postgres, pgBin } from '../../tests/it/lib/pg.js';
 import { Server, build, makeTempDir } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
+import { compare } from '../lib/compare.js';
+import { recordCost } from '../lib/metrics.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 2);
-const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 5);
 const WATCHERS = 300;
 const dir = makeTempDir();
 const run = async (program: string, ...args: string[]) => (await promisify(execFile)(program, args)).stdout;
 const show = (label: string, value: string) => console.log(`${label.padEnd(66)} ${value}`);
-const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
 
 function file(name: string, lines: string[]): string {
   writeFileSync(join(dir, name), lines.join('\n') + '\n');
@@ -70,23 +70,6 @@ async function pgbench(sql: string): Promise<number> {
     'postgres',
   );
   return 1e6 / Number(/tps = ([\d.]+)/.exec(text)![1]);
-}
-
-/** Runs each variant, which returns microseconds, and prints its median and the ratio to the first variant. */
-async function compare(title: string, parts: Record<string, () => Promise<number>>): Promise<void> {
-  const times = Object.values(parts).map((): number[] => []);
-  for (let round = 0; round < rounds; round++) {
-    for (const [i, part] of Object.values(parts).entries()) {
-      times[i]!.push(await part());
-    }
-  }
-  console.log(title);
-  Object.keys(parts).forEach((name, i) =>
-    show(
-      `  ${name}`,
-      `${median(times[i]!).toFixed(0).padStart(6)} us  ${(median(times[i]!) / median(times[0]!)).toFixed(2)}`,
-    ),
-  );
 }
 
 // ---- test data: user u0 is a member of rooms 0 to 49 ----
@@ -193,6 +176,8 @@ const remove = "DELETE FROM t.members WHERE user_id = 'u1' AND room = 20000";
 const [during] = await Promise.all([otherUserInserts(), root.ok(remove)]);
 socket.send({ type: 'sync', id: 1 });
 await socket.find((m) => m.type === 'synced');
+recordCost('removing a member: time until the deletions have arrived, ms', last - from);
+recordCost("removing a member: p99 of another user's INSERTs, µs", during.p99_us);
 console.log('removing a member who subscribes to a room of 100,000 messages');
 show(`  until ${deleted} deletions have arrived`, `${(last - from).toFixed(0).padStart(6)} ms`);
 for (const [when, times] of Object.entries({ before: quiet, meanwhile: during })) {

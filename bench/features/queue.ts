@@ -11,6 +11,7 @@ import { sleep } from '../../tests/it/lib/random.js';
 import { type Config, makeTempDir } from '../../tests/it/lib/server.js';
 import { startKalamDB, startPostgres, type Target } from '../lib/applications.js';
 import { median } from '../lib/compare.js';
+import { recordCost } from '../lib/metrics.js';
 import { pgbench } from '../lib/pgbench.js';
 
 const CLIENTS = 8;
@@ -85,6 +86,7 @@ async function measure(targets: Started[], label: string, script: string, transa
     }
   }
   const [ours, theirs] = costs.map(median) as [number, number];
+  recordCost(`${label}: CPU time, µs`, ours);
   console.log(`${label}: ${ours.toFixed(0)} us, PostgreSQL ${theirs.toFixed(0)}: ${(ours / theirs).toFixed(2)} times`);
 }
 

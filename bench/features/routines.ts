@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { startKalamDB, startPostgres, type Target } from '../lib/applications.js';
 import { median } from '../lib/compare.js';
+import { recordCost } from '../lib/metrics.js';
 
 const ROWS = 10_000;
 const ROUNDS = 9;
@@ -30,6 +31,7 @@ for (const [title, sql] of Object.entries(FORMS)) {
     }
   }
   const [ours, theirs] = [median(times[0]!), median(times[1]!)];
+  recordCost(`${title}, ms`, ours);
   console.log(
     `${title}: ${ours.toFixed(1)} ms, PostgreSQL ${theirs.toFixed(1)} ms, ratio ${(ours / theirs).toFixed(2)}`,
   );
@@ -51,6 +53,7 @@ for (const [title, search] of Object.entries(SEARCHES)) {
         INSERT INTO posts VALUES (i, i / 10, 0); ${search}; END LOOP; END $$`);
       times.push(((performance.now() - start) * 1000) / rows);
     }
+    recordCost(`searching ${title}, ${rows} rows: µs each`, times[0]);
     console.log(
       `searching ${title}, ${rows} rows: ${times[0]!.toFixed(0)} us each, PostgreSQL ${times[1]!.toFixed(0)}`,
     );

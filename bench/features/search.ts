@@ -12,6 +12,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { Server, build, makeTempDir } from '../../tests/it/lib/server.js';
 import { embeddings } from '../lib/embeddings.js';
+import { recordCost, recordRate } from '../lib/metrics.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
 const token = join(makeTempDir(), 'token');
@@ -21,7 +22,8 @@ async function run(program: string, ...args: string[]): Promise<Record<string, n
   const { stdout } = await promisify(execFile)(join(build, 'bench', program), args, { maxBuffer: 1 << 24 });
   return Object.fromEntries([...stdout.matchAll(/(\w+)=([-\d.]+)/g)].map((m) => [m[1]!, Number(m[2])]));
 }
-const show = (label: string, us: number) => console.log(`${label.padEnd(56)} ${(us / 1000).toFixed(2)} ms`);
+const show = (label: string, us: number) =>
+  console.log(`${label.padEnd(56)} ${recordCost(`${label}, ms`, us / 1000).toFixed(2)} ms`);
 
 const vector = (dim: number) => Array.from({ length: dim }, () => (Math.random() - 0.5).toFixed(5));
 
@@ -119,6 +121,7 @@ async function indexed(server: Server): Promise<void> {
     '--sql',
     `SELECT id FROM v.pages ORDER BY embedding <=> '[${query}]' LIMIT 10`,
   );
+  recordRate('recall with an index', hits / 1000);
   console.log(`${rows} x ${dim} with an index: recall ${hits / 1000}; the library alone ${bare.recall}`);
   show('nearest ten, p50 over HTTP', p50_us!);
   show('search in the library alone', bare.search_us!);

@@ -10,6 +10,7 @@ import { readFileSync } from 'node:fs';
 import { Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
 import { embeddings } from '../lib/embeddings.js';
+import { recordCost, recordRate } from '../lib/metrics.js';
 import { startPeer } from '../lib/pgbench.js';
 
 const { KL_BENCH_PGVECTOR: peerBin, KL_BENCH_VECTORS: file, KL_BENCH_ONLY: only = '' } = process.env;
@@ -143,6 +144,8 @@ for (const [name, filter] of Object.entries(FILTERS).filter(([name]) => name.mat
       await db?.admin.rows(`ALTER POLICY visible ON chunks USING (${filter.policy!(share)})`);
     }
     const result = await measure(ours[role], searches, expected, () => server.threadCpuNs());
+    recordCost(`${name}, ${share / 10}%: CPU time, µs`, result.us);
+    recordRate(`${name}, ${share / 10}%: recall`, result.recall);
     const peer = theirs && (await measurePgvector(theirs[role], searches, expected));
     const baseline = peer ? `; pgvector ${peer.text}, ef ${peer.ef}; ratio ${(result.us / peer.us).toFixed(2)}` : '';
     console.log(`${`${name}, ${share / 10}%`.padEnd(28)} ${result.text}${baseline}`);

@@ -16,6 +16,7 @@ import { Postgres, pgBin } from '../../tests/it/lib/pg.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server, build, makeTempDir } from '../../tests/it/lib/server.js';
 import { Wire, bind, execute, parse, sync } from '../../tests/it/lib/wire.js';
+import { recordCost, recordRate } from '../lib/metrics.js';
 import { startPeer } from '../lib/pgbench.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
@@ -102,7 +103,7 @@ async function compareCpu(): Promise<void> {
       for (let i = 0; i < count; i++) await work(db, i);
       return (cpuNs() - start) / 1000 / count;
     };
-    const us = await measure(ours, () => server.cpuMs() * 1e6);
+    const us = recordCost(`${name}: CPU time, µs`, await measure(ours, () => server.cpuMs() * 1e6));
     const peerUs = await measure(theirs, () => parseInt(readFileSync(backend, 'utf8'), 10));
     show(
       `CPU time: ${name}`,
@@ -139,7 +140,7 @@ await eventually(async () => {
 show('time to index 100,000 messages after the first search', `${Date.now() - started} ms`);
 
 const rare = await load(server, `SELECT id, body FROM t.m WHERE body @@ 'rare{r:4:0:9999}'`, 1);
-show('KalamDB: a rare word, p50 over HTTP', ms(rare.p50_us!));
+show('KalamDB: a rare word, p50 over HTTP', ms(recordCost('a rare word: p50, µs', rare.p50_us)));
 show(
   'PostgreSQL: the same, mean, prepared',
   ms(
@@ -153,7 +154,7 @@ SELECT id, body FROM t.m WHERE to_tsvector('english', body)
 );
 const newest = `SELECT id, body FROM t.m WHERE body @@ 'summer winter' ORDER BY id DESC LIMIT 20`;
 const frequent = await load(server, newest, 1);
-show('KalamDB: the newest 20 with two frequent words', ms(frequent.p50_us!));
+show('KalamDB: the newest 20 with two frequent words', ms(recordCost('two frequent words: p50, µs', frequent.p50_us)));
 show(
   'PostgreSQL: the same',
   ms(
@@ -173,7 +174,7 @@ async function insert(table: string): Promise<string> {
   while (!done) {
     await root.ok(`SELECT id FROM t.m WHERE body @@ 'rare0001'`);
   }
-  return `${Math.round((await inserting).throughput!)} per second`;
+  return `${Math.round(recordRate(`INSERT into t.${table}: per second`, (await inserting).throughput))} per second`;
 }
 show('INSERT, 64 clients, without a text index', await insert('bare'));
 show('INSERT, 64 clients, with a text index', await insert('m'));

@@ -4,11 +4,11 @@
 //
 //   make bench NAME=statements
 //
-// KL_BENCH_ROUNDS (5) is the number of rounds, and KL_BENCH_SECONDS (1) the duration of each run of pgbench. An
-// argument names another binary of the server.
+// KL_BENCH_ROUNDS (5) is the number of rounds, and KL_BENCH_SECONDS (1) the duration of each run of pgbench.
 import assert from 'node:assert/strict';
 import { cpuNs, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { bind, execute, parse, sync, Wire } from '../../tests/it/lib/wire.js';
+import { recordCost, recordRate } from '../lib/metrics.js';
 import { pgbench, pgbenchTables, startPeer } from '../lib/pgbench.js';
 
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 5);
@@ -21,10 +21,7 @@ interface Side {
   cpuNs: () => number;
 }
 
-const [server, { peer, port }] = await Promise.all([
-  Server.start({ binary: process.argv[2] ?? releaseBinary }),
-  startPeer(),
-]);
+const [server, { peer, port }] = await Promise.all([Server.start({ binary: releaseBinary }), startPeer()]);
 await server.createUser('postgres', 'dba');
 const [db, peerDb] = await Promise.all([server, peer.socket].map((to) => Wire.connect(to, { user: 'postgres' })));
 const backend = `/proc/${await peerDb!.value('SELECT pg_backend_pid()')}`;
@@ -50,7 +47,8 @@ async function cpuUs(side: Side, batches: Buffer[][]): Promise<number> {
   return (side.cpuNs() - before) / 1000;
 }
 
-function report(label: string, [a, b]: number[], baseline: string, target: string): void {
+function report(label: string, [a, b]: number[], baseline: string, target: string, record = recordCost): void {
+  record(label, a);
   console.log(`${label}: ${a!.toFixed(1)}, ${baseline} ${b!.toFixed(1)}: ${(a! / b!).toFixed(2)} times (${target})`);
 }
 
@@ -86,7 +84,13 @@ for (const [clients, target] of [
   [32, 1.5],
 ] as const) {
   const rates = await alternate(...[ours, theirs].map((side) => () => pgbench(side.port, '-S', { clients, seconds })));
-  report(`SELECT by key with ${clients} client(s), per second`, rates, 'PostgreSQL', `target: at least ${target}`);
+  report(
+    `SELECT by key with ${clients} client(s), per second`,
+    rates,
+    'PostgreSQL',
+    `target: at least ${target}`,
+    recordRate,
+  );
 }
 
 ours.db.close();

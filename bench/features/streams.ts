@@ -8,6 +8,7 @@ import { once } from 'node:events';
 import { Agent, request, type IncomingMessage } from 'node:http';
 import { installed, missing } from '../../tests/clients/example.js';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
+import { recordCost, recordRate } from '../lib/metrics.js';
 
 const SECONDS = Number(process.argv[2] ?? 5);
 const WORD = ' a word or two,';
@@ -118,6 +119,9 @@ for (const start of lacking ? [startKalam] : [startKalam, startReference]) {
   const rates = [await appendsPerSecond(peer, 1), await appendsPerSecond(peer, 64)];
   const all = await delays(peer);
   const times = [all[all.length >> 1], all[Math.floor(all.length * 0.99)], await catchUp(peer)];
+  recordRate(`${peer.name}: appends per second, 1 writer`, rates[0]);
+  recordRate(`${peer.name}: appends per second, 64 writers`, rates[1]);
+  ['median delay', 'p99 delay', 'catching up'].forEach((name, i) => recordCost(`${peer.name}: ${name}, ms`, times[i]));
   console.log(`| ${[peer.name, ...rates.map(Math.round), ...times.map((ms) => ms.toFixed(2))].join(' | ')} |`);
   await peer.stop();
 }

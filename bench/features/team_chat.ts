@@ -1,7 +1,7 @@
 // Measures the CPU time and the delivery of messages in the template team-chat, with the template's own migrations and
 // statements. lib/team_chat_workload.ts describes the data, and bench/README.md the parts and options.
 //
-//   make bench NAME=team_chat [ARGS='--quick --template DIR --server FILE PART...']
+//   make bench NAME=team_chat [ARGS='--quick --template DIR PART...']
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { mkdirSync, writeFileSync } from 'node:fs';
@@ -17,8 +17,9 @@ import {
 import { MIN_CHANGES } from '../../sdk/client/src/follow.js';
 import { P99_MS, pageQueries } from '../../tests/it/lib/chat_load.js';
 import { eventually, sleep } from '../../tests/it/lib/random.js';
-import { type Config, releaseBinary } from '../../tests/it/lib/server.js';
+import type { Config } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
+import { inMeasuredSource, isComparison, recordCost, recordRate } from '../lib/metrics.js';
 import { measurePostgres } from '../lib/team_chat_postgres.js';
 import { DELIVERY_PARTS, JOBS, measureDelivery, measureMaintenance, measureSending } from '../lib/team_chat_rates.js';
 import { CLIENTS, progress, smallCache, Team, Variant, WAIT_MS } from '../lib/team_chat_setup.js';
@@ -253,7 +254,6 @@ const { values: options, positionals } = parseArgs({
     nodes: { type: 'string' },
     jobs: { type: 'string' },
     template: { type: 'string' },
-    server: { type: 'string' },
     'only-other': { type: 'boolean', default: false },
     'no-postgres': { type: 'boolean', default: false },
   },
@@ -278,12 +278,9 @@ assert.ok(!users || (users >= 200 && users % 8 === 0), '--users must be a multip
 const workloads = (users || options.quick ? [users ?? 200] : [200, 2000]).map((count) => new Workload(count, parts));
 const load = { isQuick: options.quick, rate, seconds };
 
-const template = resolve(import.meta.dirname, '../../examples/team-chat');
-const variants = options['only-other'] ? [] : [new Variant('this', template, releaseBinary)];
-if (options.template || options.server) {
-  variants.push(new Variant('other', resolve(options.template ?? template), resolve(options.server ?? releaseBinary)));
-}
-assert.ok(variants.length > 0, '--only-other needs --template or --server');
+const variants = options['only-other'] ? [] : [new Variant('this', inMeasuredSource('examples/team-chat'))];
+if (options.template) variants.push(new Variant('other', resolve(options.template)));
+assert.ok(variants.length > 0, '--only-other needs --template');
 
 async function reportCosts(workload: Workload): Promise<void> {
   const columns = new Map<string, Costs>();
@@ -295,7 +292,7 @@ async function reportCosts(workload: Workload): Promise<void> {
   }
   const { users: pages, large } = workload;
   if (isSelected(COST_PARTS)) {
-    if (!options['no-postgres']) {
+    if (!options['no-postgres'] && !isComparison) {
       progress('measuring PostgreSQL');
       columns.set('PostgreSQL', await measurePostgres(workload));
     }
@@ -306,7 +303,7 @@ async function reportCosts(workload: Workload): Promise<void> {
   for (const [key, label] of Object.entries(OPERATIONS) as [keyof Costs, string][]) {
     const costs = [...columns.values()].map((column) => column[key]);
     printRow(label, costs, 3);
-    if (costs[0] !== undefined) cpu_ms[label] = costs[0];
+    if (costs[0] !== undefined) cpu_ms[label] = recordCost(`${label}: CPU time, ms`, costs[0]);
   }
   save(TEMPLATE_OUTPUT, { pages, large, cpu_ms });
 }
@@ -321,6 +318,10 @@ async function reportDelivery(): Promise<void> {
       variants.map(({ name }) => name),
     );
     for (const part of DELIVERY_PARTS.filter((name) => columns[0][name])) {
+      const [name, { rate, p99_ms, cpu_ms }] = [`${workload.users} pages, ${part}`, columns[0][part]!];
+      recordRate(`${name}: messages per second`, rate);
+      recordCost(`${name}: p99 delivery time, ms`, p99_ms);
+      recordCost(`${name}: CPU time per message, ms`, cpu_ms);
       const values = (of: (run: LoadRun) => number) => columns.map((column) => of(column[part]!));
       printRow(
         `${part}: messages per second`,

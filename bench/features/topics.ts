@@ -11,6 +11,7 @@ import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import { join } from 'node:path';
 import { Server, build, makeTempDir } from '../../tests/it/lib/server.js';
+import { recordCost, recordRate } from '../lib/metrics.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
 const value = 'x'.repeat(120);
@@ -24,7 +25,8 @@ function run(program: string, ...args: string[]): Record<string, number> {
 }
 const consumeRate = (mode: string, ...args: string[]) =>
   run('kl_topic_take', '--mode', mode, '--duration-ms', String(seconds * 1000), ...args).messages_per_s!;
-const show = (label: string, rate: number) => console.log(`${label.padEnd(44)} ${Math.round(rate)} per second`);
+const show = (label: string, rate: number, name = label) =>
+  console.log(`${label.padEnd(44)} ${Math.round(recordRate(`${name}: per second`, rate))} per second`);
 
 async function consume(server: Server): Promise<void> {
   const root = server.root();
@@ -71,7 +73,7 @@ async function compareFair(server: Server): Promise<void> {
     }
   }
   for (const { name, rate, cpuUs } of [ordinary, fair]) {
-    show(`${name}, ${cpuUs.toFixed(2)} us of CPU each`, rate);
+    show(`${name}, ${cpuUs.toFixed(2)} us of CPU each`, rate, name);
   }
   const ratios = [fair.rate / ordinary.rate, ordinary.cpuUs / fair.cpuUs].map((ratio) => ratio.toFixed(2));
   console.log(`fair to ordinary: ${ratios[0]} times the messages per second, ${ratios[1]} per CPU second`);
@@ -135,6 +137,7 @@ await compareFair(server);
 await redis();
 run('kl_bench_setup', ...port, '--root-token', token, '--users', '64', '--tokens', tokens, '--rows', '0');
 const push = run('kl_topic_push', ...port, '--tokens', token);
+recordCost('from the commit of a row to its message: p50, µs', push.message_p50_us);
 console.log(`from the commit of a row, p50: live event ${push.event_p50_us} us, message ${push.message_p50_us} us`);
 await inserts(server);
 await server.stop();

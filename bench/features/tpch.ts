@@ -11,6 +11,7 @@ import { flush } from '../../tests/it/lib/cold.js';
 import { Wire } from '../../tests/it/lib/wire.js';
 import { startKalamDB, startPostgres, type Target } from '../lib/applications.js';
 import { median } from '../lib/compare.js';
+import { recordCost } from '../lib/metrics.js';
 
 const ROUND_MS = 400;
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 3);
@@ -146,6 +147,7 @@ async function compare(title: string, db: Wire, sql: string): Promise<void> {
     }
   }
   const [ours, theirs] = costs.map(median) as [number, number];
+  recordCost(`${title}: CPU time, ms`, ours);
   console.log(`${title}: ${ours.toFixed(1)} ms, PostgreSQL ${theirs.toFixed(1)}: ${(ours / theirs).toFixed(2)} times`);
   if (process.env.KL_BENCH_PLANS) console.log((await db.rows(`EXPLAIN ANALYZE ${sql}`)).join('\n'));
 }

@@ -1,9 +1,8 @@
 // Measures the overhead of triggers on an UPDATE by key, and that of a policy and quotas on an INSERT.
 //
-//   make bench NAME=triggers [ARGS=path/to/another/kalamdb-server]
+//   make bench NAME=triggers
 //
-// With the path of another server, it also compares the two on a table without triggers. KL_BENCH_SECONDS (1) is the
-// duration of each variant in a round.
+// KL_BENCH_SECONDS (1) is the duration of each variant in a round.
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -17,8 +16,8 @@ const BY_KEY = 'WHERE id = {r:3:0:999}';
 const update = (table: string) => `UPDATE ${table} SET n = n + 1 ${BY_KEY}`;
 
 /** Starts a server on which each user has 1,000 rows in each table. */
-async function start(binary: string): Promise<Server> {
-  const server = await Server.start({ binary }),
+async function start(): Promise<Server> {
+  const server = await Server.start({ binary: releaseBinary }),
     tables = ['plain', 'touched', 'counted', 'totals'],
     tokens = [];
   for (const table of tables) {
@@ -67,21 +66,7 @@ async function load(server: Server, clients: number, sql: string): Promise<numbe
   return 1e6 / Number(/throughput=([\d.]+)/.exec(stdout)![1]);
 }
 
-const server = await start(releaseBinary);
-if (process.argv[2]) {
-  const other = await start(process.argv[2]);
-  const insert = `INSERT INTO totals (id, n, body) VALUES ({n:12}, 0, '${'x'.repeat(100)}')`;
-  for (const sql of [`SELECT * FROM plain ${BY_KEY}`, update('plain'), insert]) {
-    for (const clients of [1, USERS]) {
-      await compare(`${sql.split(' ')[0]} without triggers, ${clients} client(s): time per statement`, {
-        'the other server': () => load(other, clients, sql),
-        'this server': () => load(server, clients, sql),
-      });
-    }
-  }
-  await other.stop();
-}
-
+const server = await start();
 await server.root().all(`
   CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.updated_at = now(); RETURN NEW; END';
   CREATE TRIGGER touch BEFORE UPDATE ON touched FOR EACH ROW EXECUTE FUNCTION touch();

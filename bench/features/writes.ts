@@ -3,22 +3,22 @@
 //   make bench NAME=writes [ARGS='trigger transaction subscribers network']
 //
 // The first three parts report each thread's CPU time. They take the medians of KL_BENCH_ROUNDS (3) rounds of
-// KL_BENCH_SECONDS (3), and alternate with the server whose path is in KL_BENCH_OTHER, if that is set.
+// KL_BENCH_SECONDS (3).
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { chatWithAssistant } from '../../tests/it/lib/chat_schema.js';
 import { eventually } from '../../tests/it/lib/random.js';
-import { cpuNs, releaseBinary, type Server } from '../../tests/it/lib/server.js';
+import { cpuNs, type Server } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
 import { startKalamDB, WORKLOADS } from '../lib/applications.js';
 import { median } from '../lib/compare.js';
+import { recordCost, recordRate } from '../lib/metrics.js';
 import { type Load, pgbench } from '../lib/pgbench.js';
 import { measureRoundTrips } from '../lib/round_trips.js';
 
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 3);
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 3);
-const binaries = [releaseBinary, ...(process.env.KL_BENCH_OTHER ? [process.env.KL_BENCH_OTHER] : [])];
 const ROOMS = 8;
 const MEMBERS = 8;
 const BODY = 'x'.repeat(100);
@@ -93,23 +93,22 @@ function report(label: string, samples: Sample[]): void {
 
 async function measureThreads(title: string, prepare: (target: Target) => Run | Promise<Run>): Promise<void> {
   const config = { 'execution.writers': 4, 'server.workers': 4 };
-  const targets = await Promise.all(binaries.map((binary) => startKalamDB({ ...chat, config }, binary)));
-  const runs = await Promise.all(targets.map(prepare));
+  const target = await startKalamDB({ ...chat, config });
+  const run = await prepare(target);
   console.log(title);
   for (const clients of [64, 1]) {
-    let rate = 0;
-    for (const run of runs) rate = await run({ clients, seconds, transactions: clients > 1 ? 50 : 500 });
+    const rate = await run({ clients, seconds, transactions: clients > 1 ? 50 : 500 });
     const load = { clients, seconds, transactions: Math.ceil((rate * seconds) / clients) };
-    const samples = targets.map((): Sample[] => []);
-    for (let round = 0; round < rounds; round++) {
-      for (const [i, { server }] of targets.entries()) samples[i].push(await sample(server, runs[i], load));
+    const samples: Sample[] = [];
+    for (let round = 0; round < rounds; round++) samples.push(await sample(target.server, run, load));
+    for (const { rate, total } of samples) {
+      recordRate(`${title}, ${clients} client(s): per second`, rate);
+      recordCost(`${title}, ${clients} client(s): CPU time, µs`, total);
     }
-    samples.forEach((all, i) => report(`${clients} client(s)${i > 0 ? ', the other server' : ''}`, all));
+    report(`${clients} client(s)`, samples);
   }
-  for (const { admin, server } of targets) {
-    admin.close();
-    await server.stop();
-  }
+  target.admin.close();
+  await target.server.stop();
 }
 
 const parts: Record<string, () => Promise<void>> = {

@@ -226,9 +226,9 @@ export const WORKLOADS: Record<string, Workload> = {
 };
 
 /** Starts KalamDB with the workload's tables. They are archived now, which would otherwise happen after a minute. */
-export async function startKalamDB(workload: Pick<Workload, 'setUp' | 'config' | 'staysHot'>, binary = releaseBinary) {
+export async function startKalamDB(workload: Pick<Workload, 'setUp' | 'config' | 'staysHot'>) {
   const config = { 'flush.default_row_limit': FLUSH_ROWS, 'flush.default_time_interval': 3600, ...workload.config };
-  const server = await Server.start({ binary, config });
+  const server = await Server.start({ binary: releaseBinary, config });
   await server.createUser('postgres', 'dba');
   const target = {
     isKalamDB: true,

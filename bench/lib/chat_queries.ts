@@ -9,6 +9,7 @@ import { scrape } from '../../tests/it/lib/metrics.js';
 import { Random, sleep } from '../../tests/it/lib/random.js';
 import { releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
+import { recordCost, recordRate } from './metrics.js';
 
 const ROOMS_PER_USER = 30;
 const UNREAD = 20;
@@ -101,6 +102,7 @@ export async function measureQueries(): Promise<void> {
       const delivery = new Promise<void>((done) => (delivered = done));
       return Promise.all([delivery, clients[i % clients.length].ok(POST, [0, `${i}`.padEnd(100)])]);
     });
+    recordCost(`a message with 100 subscribers, ${label}: CPU time, ms`, median);
     plain ||= median;
     console.log(`  ${label.padEnd(24)}${median.toFixed(1).padStart(6)} ms${(median / plain).toFixed(1).padStart(7)}`);
     await Promise.all(sockets.map((socket) => socket.close()));
@@ -118,6 +120,7 @@ export async function measureSideEffects(): Promise<void> {
   const sockets: Socket[] = [];
   for (const client of clients) sockets.push(await listen(client, ['SELECT * FROM team.rooms', inbox], () => {}));
   const watched = await medianCpuMs(server, rename);
+  recordCost('renaming a room with 500 unconcerned subscribers: CPU time, ms', watched);
   console.log(`Renaming a room: ${alone.toFixed(2)} ms, and ${watched.toFixed(2)} ms with 500 unconcerned subscribers`);
 
   const runs = await metric('live_runs_total');
@@ -192,7 +195,8 @@ export async function measureSustained(): Promise<void> {
     steps.push({ rate, p99_ms: Number.isFinite(p99) ? p99 : null, cpu_ms: cpu });
     if (p99 >= P99_MS) break;
   }
-  console.log(`  sustained: ${steps.at(-2)?.rate ?? 0} messages per second`);
+  const sustained = recordRate('sustained: messages per second', steps.at(-2)?.rate ?? 0);
+  console.log(`  sustained: ${sustained} messages per second`);
   console.log(`  saturated rates: ${saturatedRates(steps).join(', ') || 'none'}`);
   const results: ChatResults = {
     users,

@@ -1,4 +1,6 @@
 // Compares the variants of a workload in alternation. KL_BENCH_ROUNDS (5) is the number of rounds.
+import { recordCost } from './metrics.js';
+
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 5);
 export const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
 
@@ -6,8 +8,8 @@ export const median = (values: number[]) => values.toSorted((a, b) => a - b)[val
 export async function compare(title: string, parts: Record<string, () => Promise<number>>): Promise<void> {
   const times = Object.values(parts).map((): number[] => []);
   for (let round = 0; round < rounds; round++) {
-    for (const [i, part] of Object.values(parts).entries()) {
-      times[i]!.push(await part());
+    for (const [i, [name, part]] of Object.entries(parts).entries()) {
+      times[i]!.push(recordCost(`${title}: ${name}, µs`, await part()));
     }
   }
   console.log(title);

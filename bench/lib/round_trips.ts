@@ -8,6 +8,7 @@ import { releaseBinary, type Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
 import { Socket } from '../../tests/it/lib/ws.js';
 import { median } from './compare.js';
+import { recordCost } from './metrics.js';
 
 const DELAY_MS = 15;
 const ROUND_TRIP_MS = 2 * DELAY_MS;
@@ -47,9 +48,10 @@ async function measure(seconds: number, actions: Record<string, Action[]>): Prom
     return times;
   }
   const times = await Promise.all(Object.values(actions).map((all) => Promise.all(all.map(repeat))));
-  Object.keys(actions).forEach((label, i) =>
-    console.log(`  ${label.padEnd(68)}${(median(times[i].flat()) / ROUND_TRIP_MS).toFixed(2)}`),
-  );
+  for (const [i, label] of Object.keys(actions).entries()) {
+    const roundTrips = recordCost(`${label}: round trips`, median(times[i].flat()) / ROUND_TRIP_MS);
+    console.log(`  ${label.padEnd(68)}${roundTrips.toFixed(2)}`);
+  }
 }
 
 export async function measureRoundTrips(seconds: number): Promise<void> {

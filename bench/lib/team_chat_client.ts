@@ -5,7 +5,6 @@ import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { HEARTBEAT_MS, TRIM_SENT_AT } from '../../examples/team-chat/web/src/queries.js';
 import type { LoadRun } from '../../scripts/docs/benchmark_chat.js';
 import { MAX_SURPLUS, MIN_CHANGES } from '../../sdk/client/src/follow.js';
 import { P99_MS, pageQueries } from '../../tests/it/lib/chat_load.js';
@@ -20,7 +19,7 @@ const WINDOW = 64; // messages in progress at saturation
 
 /** Writes the client's input files, and returns its arguments. */
 async function prepareArguments({ nodes, server, clients, variant, workload }: Team): Promise<string[]> {
-  const { statements, marks } = variant;
+  const { statements, marks, heartbeatMs } = variant;
   const rooms = await server.root().rows(`SELECT room, total FROM team.counters ORDER BY room LIMIT ${workload.rooms}`);
   const subscribe = ([id, params]: [string, unknown[]]) =>
     JSON.stringify({ type: 'subscribe', subscription: { id, sql: statements[id], params, options: { deltas: true } } });
@@ -32,8 +31,8 @@ async function prepareArguments({ nodes, server, clients, variant, workload }: T
     subscriptions: rooms.flatMap(([id]) => pageQueries(statements, String(id)).map(subscribe)),
   };
   const dir = makeTempDir();
-  const args = [`--limit-ms=${P99_MS}`, `--heartbeat-ms=${HEARTBEAT_MS}`, `--mark-ms=${marks.intervalMs}`];
-  args.push(`--min-changes=${MIN_CHANGES}`, `--max-surplus=${MAX_SURPLUS}`, `--trim-at=${TRIM_SENT_AT}`);
+  const args = [`--limit-ms=${P99_MS}`, `--heartbeat-ms=${heartbeatMs}`, `--mark-ms=${marks.intervalMs}`];
+  args.push(`--min-changes=${MIN_CHANGES}`, `--max-surplus=${MAX_SURPLUS}`, `--trim-at=${variant.trimsSentAt}`);
   for (const [name, lines] of Object.entries(files)) {
     writeFileSync(join(dir, name), lines.join('\n'));
     args.push(`--${name}=${join(dir, name)}`);

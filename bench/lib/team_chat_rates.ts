@@ -6,6 +6,7 @@ import { P99_MS } from '../../tests/it/lib/chat_load.js';
 import { awaitJob, flush, jobOf } from '../../tests/it/lib/cold.js';
 import { untilErased } from '../../tests/it/lib/erasure.js';
 import { makeStorageDir } from '../../tests/it/lib/server.js';
+import { recordCost } from './metrics.js';
 import { type LoadClient, startClient } from './team_chat_client.js';
 import { smallCache, Team, type Variant, WAIT_MS } from './team_chat_setup.js';
 import { type Costs, range, Workload } from './team_chat_workload.js';
@@ -165,6 +166,7 @@ export async function measureMaintenance(variant: Variant, servers: number, jobs
   for (const [name, runs] of results) {
     const each = runs.map(({ p99_ms, seconds }) => `${p99_ms.toFixed(1)} ms in ${seconds.toFixed(1)} s`).join(', ');
     const { p99_ms } = median(runs);
+    recordCost(`${variant.name} template, ${servers} server(s), job ${name}: p99 delivery time, ms`, p99_ms);
     console.log(
       `${name.padEnd(8)}${p99_ms.toFixed(1).padStart(8)} ms (${(p99_ms / none.p99_ms).toFixed(2)})   ${each}`,
     );

@@ -7,7 +7,7 @@ import { parseStatements } from '../../tests/it/lib/chat_load.js';
 import { findLeader, startCluster, untilHealthy } from '../../tests/it/lib/cluster.js';
 import { flushAll } from '../../tests/it/lib/cold.js';
 import type { Client, Reply, Row } from '../../tests/it/lib/http.js';
-import { type Config, Server } from '../../tests/it/lib/server.js';
+import { type Config, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { BODY, forEach, range, UNREAD, type Workload } from './team_chat_workload.js';
 
 export const CLIENTS = 4; // requests in progress
@@ -32,11 +32,14 @@ interface Marks {
   repeatable: boolean;
 }
 
-/** A version of the template, and the server that runs it. */
+/** A version of the template. */
 export class Variant {
   readonly migrations: string[];
   readonly statements: Record<string, string>;
   readonly marks: Marks;
+  readonly heartbeatMs: number;
+  /** The page's TRIM_SENT_AT, which has no effect without the statement `trim_sent`. */
+  readonly trimsSentAt: number;
   /** True if the page follows one room besides the open one. */
   readonly preloads: boolean;
   /** The page sends no typing indicators in a larger room. */
@@ -45,7 +48,6 @@ export class Variant {
   constructor(
     readonly name: string,
     dir: string,
-    readonly binary: string,
   ) {
     const readAll = (path: string) =>
       readdirSync(join(dir, path))
@@ -54,10 +56,14 @@ export class Variant {
     this.migrations = readAll('migrations');
     this.statements = parseStatements(this.migrations.join('\n'));
     const page = readAll('web/src').join('\n');
+    const constant = (name: string) =>
+      Number(new RegExp(`${name} = ([\\d_]+)`).exec(page)?.[1].replaceAll('_', '') ?? 0);
+    this.heartbeatMs = constant('HEARTBEAT_MS');
+    this.trimsSentAt = constant('TRIM_SENT_AT') || 1;
     this.preloads = page.includes('usePreload');
     this.maxTypingMembers = Number(/MAX_TYPING_MEMBERS = (\d+)/.exec(page)?.[1] ?? Infinity);
     this.marks = {
-      intervalMs: Number(/MARK_READ_MS = ([\d_]+)/.exec(page)?.[1].replaceAll('_', '') ?? 0),
+      intervalMs: constant('MARK_READ_MS'),
       sendsFirst: page.includes('sendAndPause'),
       column: this.statements.mark_read.includes('team.messages') ? 'id' : 'number',
       repeatable: /MARK_READ,.*repeatable: true/.test(page),
@@ -68,7 +74,7 @@ export class Variant {
    * remains part of the work. */
   async start(more: Config = {}, size = 1): Promise<Server[]> {
     const config = { 'security.user_statements': 'listed', 'performance.keepalive_timeout': 86_400, ...more };
-    const options = { binary: this.binary, config };
+    const options = { binary: releaseBinary, config };
     const nodes = size > 1 ? await startCluster({ ...options, size }) : [await Server.start(options)];
     if (size > 1) await untilHealthy(nodes);
     const server = size > 1 ? await findLeader(nodes) : nodes[0];

@@ -16,11 +16,12 @@ import { freePort } from '../../tests/it/lib/ports.js';
 import { Random } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
+import { isComparison } from '../lib/metrics.js';
 import { isOver, report, type Both, type Result, type WriterEffect } from './report.js';
 import { HttpTimer, WireTimer, sendModes, medians, type SendMode, type Run } from './timing.js';
 
 const usage = `make bench NAME=queries ARGS='...'
-  --seed N          repeat an earlier run (default: a random seed)
+  --seed N          repeat an earlier run (default: a random seed, or 1 in a comparison of two builds)
   --statements N    number of statements (default 300)
   --rows N          use one hot schema whose largest table has N rows, instead of four with 1,000 to 1,000,000
   --archived        with --rows, archive the rows
@@ -59,7 +60,7 @@ if (options.help || (options.sent && !sendModes.includes(options.sent as SendMod
 
 const TURNS_MS = 100; // time budget for alternating runs of one statement on both servers
 const MAX_ROWS = 5000; // statements with larger results are skipped
-const seed = Number(options.seed ?? Math.floor(Math.random() * 2 ** 31));
+const seed = Number(options.seed ?? (isComparison ? 1 : Math.floor(Math.random() * 2 ** 31)));
 const only = options.only?.split(',');
 const timed = !options['rows-only'];
 

@@ -1,6 +1,7 @@
 // Prints the benchmark's report, and checks its targets.
 import { withLiterals, type Statement } from '../../tests/it/lib/app/draw.js';
 import { isCliff, type Work } from '../../tests/it/lib/app/sides.js';
+import { recordCost } from '../lib/metrics.js';
 import { geometricMean, type SendMode } from './timing.js';
 
 export type Both<T> = [ours: T, theirs: T];
@@ -39,6 +40,7 @@ function printTable(title: string, results: Result[], groupOf: (x: Result) => st
   for (const name of [...new Set(results.map(groupOf))].sort()) {
     const group = results.filter((x) => groupOf(x) === name);
     const timed = group.filter((x) => x.ms);
+    if (timed.length > 0) recordCost(`${title} ${name}: ms`, geometricMean(timed.map((x) => x.ms![0])));
     line(
       name,
       group.length,
