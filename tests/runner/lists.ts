@@ -12,6 +12,7 @@ const SCENARIOS: Setup = {
   seconds: 30,
 };
 const PREVIOUS_BUILD: Setup = { command: 'scripts/build-previous.sh', seconds: 1200 };
+const PREVIOUS_RELEASE: Setup = { command: 'scripts/build-previous.sh previous', seconds: 600 };
 const FUZZ_BUILD: Setup = { command: 'scripts/setup.sh fuzz && scripts/build.sh fuzz', seconds: 480 };
 const TSAN_BUILD: Setup = { command: 'scripts/build.sh tsan test-server kalamdb-server kalam', seconds: 240 };
 const OPTIMIZED_BUILD: Setup = { command: 'scripts/build.sh optimized', seconds: 900 };
@@ -94,6 +95,21 @@ const shardingJobs = (all: Job[]) =>
 const thresholdJobs = (all: Job[]) =>
   repeat('bench', below(all, 'thresholds/'), { env: 'KL_IT_LONG=1', setup: SCENARIOS, seconds: 60 });
 
+/** Returns the jobs that fail if a benchmark's main result has lost a tenth against the previous release. */
+function speedJobs(): LongJob[] {
+  const options = { alone: true, needsQuiet: true, setup: PREVIOUS_RELEASE };
+  const job = (name: string, metrics: string, benchmark: string, seconds: number, env = '') => {
+    const command = `${env} scripts/bench.sh --against=previous --check='${metrics}' ${benchmark}`;
+    return script(`qualify/speed/${name}`, command, seconds, options);
+  };
+  return [
+    job('chat', 'saturated: messages per second', 'team_chat --users 2000 saturated', 1500),
+    job('assistant', 'CPU time per exchange', 'assistant --seconds 20', 900),
+    job('cluster', '(insert|select)64.leader throughput', 'cluster throughput', 360),
+    job('transaction', 'client.*per second', 'applications tpcb-like', 720, 'KL_BENCH_SECONDS=2'),
+  ];
+}
+
 /** Returns the jobs that need new machines. */
 function releaseJobs(setupSeconds: number): LongJob[] {
   const options = { alone: true, needsRoot: true };
@@ -168,6 +184,7 @@ export function qualifyingJobs(all: Job[]): LongJob[] {
     ...fuzzJobs('qualify/asan/fuzz', 10),
     ...shardingJobs(all),
     ...thresholdJobs(all),
+    ...speedJobs(),
     ...repeat('qualify/tsan', declaring(all, 'qualify: tsan'), underTsan).map((job) => ({
       ...job,
       command: ['scripts/with-sanitizer-options.sh', ...job.command],
