@@ -15,6 +15,7 @@ import {
 } from '../../scripts/docs/benchmark_assistant.js';
 import { MAX_RATE, REPLY_MS } from '../assistant/workload.js';
 import { measureIsolated } from '../peers/processes.js';
+import { isComparison, recordCost } from '../lib/metrics.js';
 
 const { values } = parseArgs({
   options: {
@@ -45,7 +46,11 @@ function measure(side: 'kalamdb' | 'peer'): AssistantRun {
   return run;
 }
 
-const results: AssistantResults = { ...options, kalamdb: measure('kalamdb'), peer: measure('peer') };
+const kalamdb = measure('kalamdb');
+recordCost('CPU time per exchange, ms', kalamdb.cpu_ms.KalamDB);
+if (isComparison) process.exit();
+
+const results: AssistantResults = { ...options, kalamdb, peer: measure('peer') };
 mkdirSync(dirname(ASSISTANT_OUTPUT), { recursive: true });
 writeFileSync(ASSISTANT_OUTPUT, JSON.stringify(results));
 console.log(`\n${assistantTables(results).join('\n\n')}`);
