@@ -16,6 +16,7 @@ const { WebSocketServer } = require('ws');
 
 const UNAUTHENTICATED = 4401;
 const AS_TEXT = { binary: false };
+const PONG = Buffer.from('{}');
 
 process.title = 'gateway';
 const pool = new pg.Pool({ host: POSTGRES_DIR, database: 'postgres', user: 'gateway', max: 4, idleTimeoutMillis: 0 });
@@ -59,9 +60,7 @@ async function handle(socket, user, request) {
   const { id, conversation } = request;
   // A change after a read must reach the page through the channel.
   await channels.get(user).ready;
-  if (request.type === 'ping') {
-    socket.send('{}');
-  } else if (request.type === 'load') {
+  if (request.type === 'load') {
     const values = [user, conversation, request.after];
     const messages = await call('load', 'SELECT * FROM load_messages($1, $2, $3)', values);
     socket.send(JSON.stringify({ id, conversation, messages }));
@@ -88,6 +87,8 @@ new WebSocketServer({ server, maxPayload: 1 << 20, clientTracking: false }).on('
       const request = JSON.parse(data);
       if (user === undefined) {
         user = join(socket, request.token);
+      } else if (request.type === 'ping') {
+        socket.send(PONG, AS_TEXT);
       } else {
         handle(socket, user, request).catch(({ message }) =>
           socket.send(JSON.stringify({ id: request.id, error: message })),

@@ -61,7 +61,8 @@ export async function start(users: User[]): Promise<Side> {
 
   const secret = crypto.randomUUID();
   const env = { MODULES, PORT, SECRET: secret, POSTGRES_DIR: postgres.dir, REDIS_SOCKET: redisSocket };
-  const gateway = [process.execPath, join(import.meta.dirname, 'gateway.mjs')];
+  // By default, V8's young generation grows to tens of megabytes, which saves the gateway no CPU time.
+  const gateway = [process.execPath, '--max-semi-space-size=1', join(import.meta.dirname, 'gateway.mjs')];
   await startServer(gateway, dir, `http://127.0.0.1:${PORT}`, { ...env, NODE_ENV: 'production' });
 
   return {
