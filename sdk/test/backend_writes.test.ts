@@ -5,7 +5,7 @@ import { Auth, core, createClient } from '@kalamdb/client';
 import { readStream, streamOptions, writeStream } from '@kalamdb/client/streams';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
-import { holdTime } from './lib/timers.js';
+import { holdTime, shortenTimers } from './lib/timers.js';
 
 const server = await Server.start();
 after(() => server.stop());
@@ -52,6 +52,29 @@ test('a stream writer sends its first piece alone, and paces the later ones', as
   assert.deepEqual([headers.get('stream-closed'), headers.get('stream-ttl')], ['true', '3600']);
   await assert.rejects(out.write('late'), TypeError);
   await assert.rejects(writeStream(backend, 'paced', { user: '' }), TypeError);
+});
+
+test('a stream writer sets no negative timer if the interval ends between two readings of the clock', async (t) => {
+  const out = await writeStream(backend, 'punctual', options);
+  let nowMs = 0;
+  let stepMs = 0;
+  t.mock.method(performance, 'now', () => (nowMs += stepMs));
+  await out.write('a');
+  await out.flush();
+
+  const delays: number[] = [];
+  shortenTimers(t, (ms) => {
+    delays.push(ms);
+    return ms;
+  });
+  stepMs = 60;
+  await out.write('b');
+  await out.flush();
+  assert.deepEqual(
+    delays.filter((ms) => ms < 0),
+    [],
+  );
+  assert.equal(await textOf('punctual'), 'ab');
 });
 
 test('a large write waits for the server, and lost responses duplicate nothing', async (t) => {

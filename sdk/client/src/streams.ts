@@ -254,8 +254,8 @@ export async function writeStream(
 
   async function drain(): Promise<void> {
     while (queued) {
-      while (performance.now() < nextAppendAt) {
-        await pause(nextAppendAt - performance.now(), signal);
+      for (let now = performance.now(); now < nextAppendAt; now = performance.now()) {
+        await pause(nextAppendAt - now, signal);
       }
       nextAppendAt = performance.now() + APPEND_INTERVAL_MS;
       const buffer = new Uint8Array(Math.min(unsentBytes, MAX_APPEND_BYTES));
