@@ -86,6 +86,21 @@ test('redirects are followed, and credentials stay within their origin', async (
   assert.ok((await compare(`${url}/307/data`)).failure);
 });
 
+test("the methods and bytes of a stream's writer are sent and redirected in the same way", async (t) => {
+  const url = await serve(t, (request, response) => {
+    const status = Number(request.url!.slice(1));
+    return status ? response.writeHead(status, { location: '/echo' }).end() : echo(request, response);
+  });
+  const body = new TextEncoder().encode('not é😀 either').subarray(4, 10);
+  assert.ok(!((await fetchText(url, { ...REQUEST, body })) instanceof Response));
+  assert.match((await compare(url, { ...REQUEST, body })).text!, /"é😀"/);
+  for (const request of [{ body }, { method: 'PUT', body: undefined }, { method: 'DELETE', body: undefined }]) {
+    for (const path of ['echo', 301, 302, 303, 307, 308]) {
+      assert.ok((await compare(`${url}/${path}`, { ...REQUEST, ...request })).ok);
+    }
+  }
+});
+
 test('failures have the same causes', async (t) => {
   const closed = createServer();
   const address = await listen(t, closed);

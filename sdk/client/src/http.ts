@@ -3,7 +3,7 @@ import { runAttempt, type Attempt } from './attempt.js';
 import { aborted, KalamError, outcomeUnknown } from './errors.js';
 import { parseJson, parseRows } from './json.js';
 import type { ErrorResponse, LoginResponse, SqlFailure, SqlRequest, SqlResponse, SqlStatement } from './messages.js';
-import { fetchText, type ResponseHeaders, type TextResponse } from './node_fetch.js';
+import { fetchText, type Fetch, type ResponseHeaders, type TextResponse } from './node_fetch.js';
 import type { Servers } from './servers.js';
 import { stopwatch } from './timers.js';
 import type { NativeFile } from './uploads.js';
@@ -41,7 +41,7 @@ export interface RequestOptions {
   /** The files that the statement uploads. @internal */
   files?: Readonly<Record<string, Blob | Uint8Array | NativeFile>>;
   /** Replaces the global fetch(). @internal */
-  fetch?: typeof fetch;
+  fetch?: Fetch;
 }
 
 /** Returns a random idempotency key. crypto.randomUUID is not used because pages without HTTPS lack it. */

@@ -15,9 +15,12 @@ export interface TextRequest {
   method: string;
   /** The names are in lowercase. */
   headers: Record<string, string>;
-  body?: FormData | string;
+  body?: FormData | string | Uint8Array<ArrayBuffer>;
   signal?: AbortSignal;
 }
+
+/** The part of fetch() that the client uses. */
+export type Fetch = (url: string, request: TextRequest) => Promise<TextResponse>;
 
 /** The names are in lowercase, and a repeated header has an array. */
 type ParsedHeaders = Record<string, string | string[] | undefined>;
@@ -87,7 +90,7 @@ async function follow(from: URL, status: number, location: string, request: Text
   if (to.origin !== from.origin) {
     delete headers.authorization;
   }
-  if (status >= 307) {
+  if (status >= 307 || (status !== 303 && request.method !== 'POST')) {
     return fetch(to, { ...request, headers });
   }
   delete headers['content-type'];
@@ -159,7 +162,7 @@ function dispatch(dispatcher: Dispatcher, url: URL, request: TextRequest): Promi
 /** Works like the global fetch(), for a response that is read as text. */
 export function fetchText(url: string, request: TextRequest): Promise<TextResponse> {
   const dispatcher = node[DISPATCHER];
-  if (dispatcher && typeof request.body !== 'object' && hasNodeFetch()) {
+  if (dispatcher && !(request.body instanceof FormData) && hasNodeFetch()) {
     if (latest?.href !== url) {
       latest = new URL(url);
     }

@@ -9,6 +9,7 @@ import { claims, type Tokens } from './auth.js';
 import type { Database } from './database.js';
 import { KalamError } from './errors.js';
 import type { SqlResponse } from './messages.js';
+import type { Fetch } from './node_fetch.js';
 import { hashOf, isReplaced, isServerToken, ownerOf, type Owner } from './owner.js';
 import {
   errorOf,
@@ -67,7 +68,7 @@ interface Caller {
   /** The digest of the caller's write. The outbox may hold another tab's write under the same key. */
   digest?: number;
   /** Reports the progress of an upload. */
-  fetch?: typeof fetch;
+  fetch?: Fetch;
 }
 
 interface ChangeOptions {

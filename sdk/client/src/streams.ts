@@ -3,6 +3,7 @@
 import { core, type Core } from './core.js';
 import { KalamError } from './errors.js';
 import { isUnavailable, newKey, pause } from './http.js';
+import { fetchText, type Fetch, type TextResponse } from './node_fetch.js';
 import { tablePath } from './statements.js';
 
 const POLL_MS = 60_000; // at least as long as the server delays the response to a poll
@@ -82,10 +83,15 @@ export async function fetchOverSocket(
  * Throws if a successful response is a proxy's, which makes `request` report a network error. The server's has the
  * stream's offset, or the status 204 after a deletion.
  */
-function checkSender({ headers, status }: Response, method?: string): void {
+function checkSender({ headers, status }: TextResponse, method?: string): void {
   if (method === 'DELETE' ? status !== 204 : !headers.has('stream-next-offset')) {
     throw new Error(`a proxy has responded with status ${status}`);
   }
+}
+
+/** Returns a successful response with `json` as its body, which `request` expects. A `Response` would be far slower. */
+function withJson({ headers }: TextResponse, json: object): TextResponse {
+  return { ok: true, status: 200, statusText: '', headers, text: async () => JSON.stringify(json) };
 }
 
 export interface ReadStreamOptions {
@@ -113,13 +119,12 @@ export async function* readStream(
   let isClosed = false;
 
   // This replaces the POST of `request`, which still selects the server, renews the token and decodes errors.
-  const poll: typeof fetch = async (url, init) => {
+  const poll: Fetch = async (url, { headers, signal: attempt }) => {
     const query = new URLSearchParams({ offset, live: 'long-poll', wait: 'true', ...(writer && { writer }) });
-    const { headers } = init as { headers: Record<string, string> };
     const token = headers.authorization!.slice('Bearer '.length);
     // An agent cannot open a WebSocket.
     const page = await (token.startsWith(AGENT_TOKEN_PREFIX)
-      ? fetch(`${String(url).split('?')[0]}?${query}`, { headers, signal: init!.signal })
+      ? fetch(`${url.split('?')[0]}?${query}`, { headers, signal: attempt })
       : fetchOverSocket(client[core], `${route}?${query}`, token, signal));
     if (!page.ok) {
       return page;
@@ -128,7 +133,7 @@ export async function* readStream(
     text += decoder.decode(await page.arrayBuffer(), { stream: true });
     offset = page.headers.get('stream-next-offset')!;
     isClosed = page.headers.has('stream-closed');
-    return new Response('{}', { headers: page.headers });
+    return withJson(page, {});
   };
 
   while (!isClosed) {
@@ -187,17 +192,18 @@ interface StreamRequest {
 async function sendThroughOutage({ request }: Core, route: string, sent: StreamRequest): Promise<string> {
   const { method, body, signal } = sent;
   // This replaces the POST of `request`, as in `readStream`.
-  const exchange: typeof fetch = async (url, init) => {
+  const exchange: Fetch = async (url, init) => {
     const query = Object.entries(sent.query).map(([name, value]) => `${name}=${encodeURIComponent(value)}`);
-    const [base, ...recovery] = String(url).split('?');
-    const headers = { ...init!.headers, 'content-type': 'text/plain', ...sent.headers };
-    const response = await fetch(`${base}?${[...recovery, ...query].join('&')}`, { ...init, method, headers, body });
+    const [base, ...recovery] = url.split('?');
+    const headers = { ...init.headers, 'content-type': 'text/plain', ...sent.headers };
+    const target = `${base}?${[...recovery, ...query].join('&')}`;
+    const response = await fetchText(target, { ...init, method, headers, body });
     if (!response.ok) {
       return response;
     }
     await response.text();
     checkSender(response, method);
-    return new Response(JSON.stringify({ id: response.headers.get('stream-id') }), { headers: response.headers });
+    return withJson(response, { id: response.headers.get('stream-id') });
   };
 
   const deadline = performance.now() + OUTAGE_MS;
