@@ -9,6 +9,7 @@
  *
  * A callback may close any transport. Events that were fetched for that transport but not yet handled are dropped. */
 #include "net/core/internal.h"
+#include "net/core/transport_ack.h"
 #include "os/connections.h"
 
 #include <errno.h>
@@ -42,6 +43,8 @@ struct kl_net__transports {
 static void set_option(int fd, int level, int name, int value) {
     (void)setsockopt(fd, level, name, &value, sizeof value);
 }
+
+void kl_net__transport_ack(struct kl_net__transport *w) { set_option(w->fd, IPPROTO_TCP, TCP_QUICKACK, 1); }
 
 /* Enables TCP keepalive and a user timeout, so that the kernel probes a silent peer and drops one that acknowledges
  * nothing. The probes also keep routers from expiring the connection. */
@@ -132,7 +135,7 @@ static void continue_handshake(struct kl_net__transport *w) {
 
     if (error == SSL_ERROR_NONE) {
         /* The last message of a client's handshake gets no response that could carry its acknowledgment. */
-        set_option(w->fd, IPPROTO_TCP, TCP_QUICKACK, 1);
+        kl_net__transport_ack(w);
         w->ops->writable(w);
     } else if (w->state == KL_TRANSPORT_OPEN) {
         w->ops->gone(w);
@@ -218,8 +221,7 @@ static void read_some(struct kl_net__transport *w) {
         w->ops->gone(w);
     } else if (n > 0) {
         if (!w->ops->request_response) {
-            /* The kernel would delay the acknowledgment by 40 ms, and a client without TCP_NODELAY waits for it. */
-            set_option(w->fd, IPPROTO_TCP, TCP_QUICKACK, 1);
+            kl_net__transport_ack(w);
         }
         w->ops->input(w, input, (size_t)n);
     }

@@ -14,6 +14,7 @@
 #include "net/ws/ws.h"
 #include "live/client.h"
 #include "live/moves.h"
+#include "net/core/transport_ack.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -263,9 +264,15 @@ static void check_before_sending(struct kl_net__ws *ws) {
 }
 
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
-    check_before_sending(ws_of(w));
-    consume(ws_of(w), kl_slice(bytes, n));
-    kl_net__ws_finish_event(ws_of(w));
+    struct kl_net__ws *ws = ws_of(w);
+    check_before_sending(ws);
+    ws->was_pinged = false;
+    consume(ws, kl_slice(bytes, n));
+    /* Most input is a ping, whose response carries the acknowledgment. Other input may get no prompt response. */
+    if (!ws->was_pinged) {
+        kl_net__transport_ack(w);
+    }
+    kl_net__ws_finish_event(ws);
 }
 
 static void on_writable(struct kl_net__transport *w) {
@@ -276,7 +283,8 @@ static void on_writable(struct kl_net__transport *w) {
 
 static void on_gone(struct kl_net__transport *w) { destroy(ws_of(w)); }
 
-static const struct kl_net__transport_ops transport_ops = {.input = on_input, .writable = on_writable, .gone = on_gone};
+static const struct kl_net__transport_ops transport_ops = {
+    .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true};
 
 /* Sends the queued output, unless the login has ended or the connection must close. */
 static void on_frames_ready(void *ctx) {

@@ -38,6 +38,7 @@ struct kl_net__ws {
     bool is_pinned : 1;     /* `group` serves the connection, regardless of its user */
     bool has_protocol : 1;  /* the connection is the start of a struct kl_net__protocol_ws */
     bool sends_pings : 1;   /* the client has sent a `ping`, or a `sync` with the id 0 */
+    bool was_pinged : 1;    /* the latest input had such a `sync` */
     bool has_several_users : 1; /* `login` is only the newest one; set it before kl_net__ws_replace_login */
     uint8_t group;
 };

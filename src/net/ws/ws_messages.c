@@ -512,7 +512,9 @@ static void on_sync(struct kl_net__ws *ws, const struct incoming *in) {
     if (rc != KL_OK || !m.id.present) {
         kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", rc != KL_OK ? err.msg : "sync: \"id\" is missing");
     } else if (is_authenticated(ws, KL_S("protocol"))) {
-        ws->sends_pings |= m.id.value == 0;
+        if (m.id.value == 0) {
+            ws->sends_pings = ws->was_pinged = true;
+        }
         kl_live_client_sync(ws->client, m.id.value);
     }
 }
