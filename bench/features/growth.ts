@@ -85,7 +85,7 @@ async function expire(server: Server, clock: Clock): Promise<void> {
   const { commits } = await workSoFar(server);
   clock.set(8 * 24);
   await eventually(async () => assert.ok((await workSoFar(server)).commits > commits + 10));
-  await untilQuiet(server);
+  await untilNothingIsDue(server); // The scrub begins only after a pause, and must not count toward the next job.
 
   // A longer retention would show the changes that have expired, but are still stored.
   await root.ok(`ALTER TABLE app.notes SET (HISTORY = '30 days')`);
@@ -189,13 +189,15 @@ async function database(users: number): Promise<string> {
 async function measure(jobs: Job[], users: number): Promise<number[]> {
   const [dir, clock] = [makeTempDir(), adjustableClock()];
   cpSync(await database(users), join(dir, 'data'), { recursive: true });
-  clock.set(2); // The checks for archiving are due an hour after the load, and must not count toward a job.
   await using server = await Server.start({ binary: options.server, config: CONFIG, dir, env: clock.env });
   const perform = async (step: Step): Promise<void> => {
     await (typeof step === 'string' ? server.root().all(step) : step(server, clock));
     await untilQuiet(server);
   };
 
+  // The checks for archiving are due an hour after the load, and must not count toward a job. The ids of a copy also
+  // begin ten seconds ahead of the clock, and a start within that time reads each user's last change.
+  clock.set(2);
   const seconds: number[] = [];
   await untilNothingIsDue(server);
   for (const job of jobs) {
