@@ -147,9 +147,15 @@ function reversed(ack: SubscriptionAck): SubscriptionAck {
   return { ...ack, ...(order && { order }) };
 }
 
-export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchSpec, initial?: Preloaded): Watch<T> {
+export function createWatch<T>(
+  source: WatchSource,
+  live: WatchSource['live'],
+  writes: Writes,
+  spec: WatchSpec,
+  initial?: Preloaded,
+): Watch<T> {
   const { sql, params, reverse, table, cells } = spec;
-  const { live, tokens, device, options } = source;
+  const { tokens, device, options } = source;
   const name = encode({ sql, params });
   const readers = new WeakMap<readonly Column[], (row: Row) => object>();
   const listeners = new Set<(snapshot: Snapshot<T>) => void>();

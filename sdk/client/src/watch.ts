@@ -125,7 +125,7 @@ export function createWatches(source: WatchSource, onUser?: (listener: () => voi
           throw new TypeError('follow requires SQL with ORDER BY and LIMIT $n');
         }
         const live = follow ? withFilter(source.live, follow, limitAt!, limit! + 1) : source.live;
-        store = createWatch<T>(Object.create(source, { live: { value: live } }), writes, spec, initial);
+        store = createWatch<T>(source, live, writes, spec, initial);
         stores.set(key, new WeakRef(store as Watch<never>));
         sweep();
       }
