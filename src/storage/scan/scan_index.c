@@ -48,7 +48,7 @@
 #define SAMPLED_ROWS (4 * DECISION_INTERVAL) /* number of tested rows from which their pass rate is trusted */
 #define SELECTIVE_SHARE 8                    /* a filter is selective if fewer than one in this many rows pass */
 #define SCATTERED_JUMPS 16 /* minimum number of changes of the row group from which archived rows count as scattered */
-#define SCATTERED_COST 48  /* cost of an entry whose row needs a block of its own */
+#define SCATTERED_COST 96  /* cost of an entry whose row needs a block of its own */
 #define AHEAD_ROWS_MIN 256 /* fewer rows rarely share a block, so they are not read ahead */
 #define AHEAD_BYTES_MAX ((size_t)128 << 20)
 #define AHEAD_SHARE 3 /* the rows that are read ahead take at most this fraction of the memory limit */
