@@ -4,7 +4,7 @@ import { useLiveQuery } from '@kalamdb/react';
 import { useEffect, useMemo } from 'react';
 import { ignore } from './client';
 import { CONTEXT, FOLLOW_MESSAGES, FOLLOW_REACTIONS, MAX_ID, MESSAGES, type MessageRow, PAGE } from './queries';
-import { REACTIONS, REACTIONS_PAGE } from './queries';
+import { REACTIONS, REACTIONS_PAGE, type ReactionRow } from './queries';
 
 const table = 'team.messages';
 
@@ -41,6 +41,13 @@ export function useListReactions(room: string | undefined, messages: readonly Me
   const [oldest, loaded] = [messages.at(-1)?.id, rows.at(-1)?.message];
   const isPartial = hasMore && !!oldest && BigInt(loaded ?? MAX_ID) >= BigInt(oldest);
   useEffect(() => void (isPartial && loadMore(rows.length).catch(ignore)), [isPartial, rows.length]);
-  const byMessage = useMemo(() => Map.groupBy(rows.toReversed(), ({ message }) => message), [rows]);
+  const byMessage = useMemo(
+    () =>
+      rows.reduce(
+        (all, row) => all.set(row.message, [row, ...(all.get(row.message) ?? [])]),
+        new Map<string, ReactionRow[]>(),
+      ),
+    [rows],
+  );
   return { byMessage, status, error };
 }
